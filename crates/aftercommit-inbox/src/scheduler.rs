@@ -194,7 +194,7 @@ impl Scheduler {
                 if self.is_blocked(lane, &job) {
                     self.requeue(lane, job.deliveries);
                 // A hold would also stop the key's earlier jobs of this batch.
-                } else if !jobs.is_empty() || self.breaker.may_run(&job) {
+                } else if !jobs.is_empty() || self.breaker.may_run(&job, now) {
                     jobs.push(job);
                 } else if may_leave(&job)
                     && self.holds.next_probe().is_some()
@@ -358,6 +358,10 @@ impl Scheduler {
         if self.breaker.refund_probe(id, now) {
             self.check_holds(now);
         }
+    }
+
+    pub(crate) const fn is_breaker_open(&self) -> bool {
+        self.breaker.is_open()
     }
 
     /// Updates the circuit breaker's health, and returns whether messages are still failing.

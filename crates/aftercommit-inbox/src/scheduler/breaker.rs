@@ -98,6 +98,7 @@ pub(crate) struct Breaker {
     failures: u32,
     new_failures: u32,
     failing: Option<Failing>,
+    last_error: String,
     probe: Option<DeliveryId>,
     next_probe: Instant,
     next_start: Instant,
@@ -108,7 +109,6 @@ pub(crate) struct Breaker {
 struct Failing {
     since: Instant,
     last_at: Instant,
-    last_error: String,
 }
 
 /// The delay after an uncounted failure.
@@ -142,6 +142,7 @@ impl Breaker {
             failures: 0,
             new_failures: 0,
             failing: None,
+            last_error: String::new(),
             probe: None,
             next_probe: now,
             next_start: now,
@@ -197,9 +198,17 @@ impl Breaker {
     }
 
     /// Whether a job runs although the breaker is open: it has not failed yet, or is the probe.
-    pub(super) fn may_run(&mut self, job: &Job) -> bool {
-        !self.failed_at.contains_key(&hash(job.counter_key()))
-            || self.probe.take_if(|probe| job.deliveries.iter().any(|it| it.id() == *probe)).is_some()
+    pub(super) fn may_run(&mut self, job: &Job, now: Instant) -> bool {
+        if !self.failed_at.contains_key(&hash(job.counter_key())) {
+            return true;
+        }
+        let is_probe =
+            self.probe.take_if(|probe| job.deliveries.iter().any(|it| it.id() == *probe)).is_some();
+        if is_probe {
+            // Its message may have come from another instance, which is ready again before a slow call has failed here.
+            self.failing.get_or_insert(Failing { since: now, last_at: now });
+        }
+        is_probe
     }
 
     pub(super) fn record_surplus(&mut self, now: Instant) {
@@ -250,10 +259,10 @@ impl Breaker {
                 self.next_start = self.next_start.max(now) + NEW_MESSAGE_INTERVAL;
             }
         }
-        let last_error =
+        self.last_error =
             format!("message {}: {}", readable(id.as_str(), MAX_FIELD), readable(error, MAX_ERROR));
         let since = self.failing.as_ref().map_or(now, |it| it.since);
-        self.failing = Some(Failing { since, last_at: now, last_error });
+        self.failing = Some(Failing { since, last_at: now });
         self.check(false, now);
         // A policy without retries asks for no second call, so only an open breaker overrides it.
         !self.is_open() && self.retry.next(FailureClass::Transient, 1) == Next::Exhausted
@@ -272,13 +281,13 @@ impl Breaker {
     /// Updates the health signal, and returns whether messages are still failing.
     pub(super) fn check(&mut self, are_lanes_idle: bool, now: Instant) -> bool {
         self.failing.take_if(|failing| are_lanes_idle && now - failing.last_at >= IDLE_AFTER);
-        let reported =
-            self.failing.as_ref().filter(|failing| self.is_open() && now - failing.since >= REPORT_AFTER);
-        self.gauge.set(u8::from(reported.is_some()));
-        if let Some(Failing { last_error, .. }) = reported {
+        let is_reported =
+            self.is_open() && self.failing.as_ref().is_some_and(|it| now - it.since >= REPORT_AFTER);
+        self.gauge.set(u8::from(is_reported));
+        if is_reported {
             let reason = format!(
-                "{} calls failed in a row, which is treated as an outage until a message succeeds; the last was for {last_error}",
-                self.failures
+                "{} calls failed in a row, which is treated as an outage until a message succeeds; the last was for {}",
+                self.failures, self.last_error
             );
             if self.signal.is_up() {
                 tracing::warn!(consumer = %self.consumer, reason = %inert(&reason), "the circuit breaker is open");

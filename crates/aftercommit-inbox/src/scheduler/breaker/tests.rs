@@ -54,6 +54,19 @@ fn single_message_opens_the_breaker_and_is_named() {
 }
 
 #[test]
+fn slow_probe_is_reported_after_its_message_has_returned_from_another_instance() {
+    let mut it = Fixture::new(RetryPolicy::default());
+    assert!((0..5).all(|id| !it.fail(id)));
+    it.now += IDLE_AFTER;
+    assert!(!it.breaker.check(true, it.now));
+    let job = it.start(0);
+    assert!(it.breaker.grant_probe(job.deliveries[0].id(), it.now) && it.breaker.may_run(&job, it.now));
+    assert!(it.breaker.check(false, it.now) && it.breaker.signal.is_up(), "a quick probe may succeed");
+    it.breaker.check(false, it.now + REPORT_AFTER);
+    assert!(it.breaker.signal.reason().unwrap().contains("message 4: 503"));
+}
+
+#[test]
 fn slow_calls_say_nothing_about_the_time_of_their_end() {
     let mut it = Fixture::new(RetryPolicy::default());
     let before_outage = it.now;
