@@ -28,7 +28,10 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
             let has_trigger = if lacked_route(view, failure) {
                 instance.settings.has_route
             } else {
-                message.is_provisional && has_traffic_since(view, *number, failure.at)
+                // Another copy of the message can have run or been replayed since its row was stored.
+                let since_stored = message.steps.after(|step| matches!(step, Step::Stored(_)));
+                since_stored.iter().any(|it| it.step == Step::Provisional)
+                    && has_traffic_since(view, *number, failure.at)
             };
             Rule::AutoReplays.require(has_trigger, "it ran again without a reason")?;
             Rule::AutoReplays.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
@@ -125,6 +128,12 @@ fn has_constant_settings(view: &View<'_>, message: &MessageView) -> bool {
     relevant.windows(2).all(|pair| pair[0] == pair[1])
 }
 
+fn has_constant_key(view: &View<'_>, message: &MessageView) -> bool {
+    let instances = view.instances_since(message.published_at());
+    let derives_key = Vec::from_iter(instances.map(|it| it.settings.derives_key));
+    derives_key.windows(2).all(|pair| pair[0] == pair[1])
+}
+
 /// When its reason to run again arose.
 fn triggered_at(view: &View<'_>, number: usize) -> Option<Duration> {
     let message = &view.messages[number];
@@ -168,6 +177,7 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
         && !view.scenario.settings.is_sequenced
         && !message.steps.has(|step| step == Step::CallEnded(CallEnd::NamedDelay))
         && has_constant_settings(view, message)
+        && has_constant_key(view, message)
 }
 
 /// Whether the inbox may have pruned the record of a copy that was handled after this time.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::quiet::is_quiet;
 use super::view::{Entry, InstanceView, View};
 use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
@@ -150,6 +151,7 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     } else if began(Fault::ReportedOutage).is_some_and(|at| has_step(at, TICK, &is_reported)) {
         Some("handler")
     } else if instance.settings.has_breaker
+        && !is_quiet(view)
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))

@@ -41,6 +41,7 @@ impl Progress {
                         | Step::CallEnded(_)
                         | Step::Acknowledged(_)
                         | Step::Stored(_)
+                        | Step::StartsChanged(_)
                         | Step::RowRemoved
                         | Step::WriteFailed
                 );
