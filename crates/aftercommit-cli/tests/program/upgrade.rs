@@ -1,5 +1,7 @@
 //! A rolling upgrade from the previous release: its program and this one share a broker and a database with data.
 
+mod automatic_replays;
+
 use std::fs;
 use std::ops::Range;
 use std::process::Command;
