@@ -11,13 +11,14 @@ use aftercommit_inbox::retention::MAX_AGE;
 use async_trait::async_trait;
 
 use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD};
-use super::{changes, keys, leasing, successors, table};
+use super::{changed_keys, changes, keys, leasing, successors, table};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::FailureRow;
 use crate::store::Tables;
 
 const SEARCHING: &str = "looking for stored messages that can run again";
+const KEEPING: &str = "leaving dead letters to an operator";
 
 fn rows<'a>(db: &'a Engine, scope: &'a Scope) -> impl Iterator<Item = &'a FailureRow> {
     let all = db.failures.iter().map(|(_, row)| row);
@@ -127,6 +128,13 @@ fn update(db: &mut Engine, mut row: FailureRow, mark: i64) -> Executed {
     table::put(db, row)
 }
 
+fn keep_untracked(db: &mut Engine, id: i64) -> Executed {
+    let has_trigger = |row: &FailureRow| !row.is_waiting() && row.last_applied.is_some();
+    let Some(row) = db.failures.lock(&id)?.filter(has_trigger) else { return Ok(()) };
+    table::put(db, FailureRow { last_applied: None, ..row })?;
+    successors::record(db, id, None)
+}
+
 #[async_trait]
 impl AutoReplayStore for Tables {
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
@@ -190,6 +198,17 @@ impl AutoReplayStore for Tables {
                 db.failures.update_if(id, is_dead, |row| row.last_applied = None).map(drop)
             })
         };
-        self.0.change_durably("leaving dead letters to an operator", remove).await
+        self.0.change_durably(KEEPING, remove).await
+    }
+
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
+        let changed = changed_keys::untracked(&mut self.0.session().await?, scope, rows).await?;
+        if !changed.is_empty() {
+            let rows = changed.clone();
+            self.0
+                .change_durably(KEEPING, move |db| rows.iter().try_for_each(|id| keep_untracked(db, *id)))
+                .await?;
+        }
+        Ok(changed)
     }
 }

@@ -77,7 +77,7 @@ fn has_none(row: &FailureRow) -> bool {
     row.history.iter().all(|item| item.action.as_deref() != Some(FOLLOWED))
 }
 
-fn record(db: &mut Engine, dead_letter: i64, successor: Option<String>) -> Executed {
+pub(super) fn record(db: &mut Engine, dead_letter: i64, successor: Option<String>) -> Executed {
     let Some(mut row) = db.failures.lock(&dead_letter)? else { return Ok(()) };
     let mut item = HistoryItem::action(FOLLOWED);
     item.successor = successor;

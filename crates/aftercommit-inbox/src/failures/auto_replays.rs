@@ -51,6 +51,8 @@ pub(super) struct Triggered {
     pub(super) provisional: Vec<Provisional>,
     /// The missing routes that this instance has.
     pub(super) routes: Vec<Trigger>,
+    /// Those that it lacks too.
+    pub(super) other_routes: Vec<Trigger>,
 }
 
 impl AutoReplays {
@@ -144,7 +146,7 @@ impl AutoReplays {
         for trigger in self.store()?.triggers(&self.scope).await? {
             match &trigger {
                 Trigger::Traffic => triggered.provisional = self.read_provisional().await?,
-                Trigger::Route(route) if self.lacks(route) => {}
+                Trigger::Route(route) if self.lacks(route) => triggered.other_routes.push(trigger),
                 Trigger::Route(_) => triggered.routes.push(trigger),
             }
         }
@@ -193,6 +195,8 @@ impl AutoReplays {
         if dead.is_empty() {
             return Ok(rows);
         }
+        // Those dead letters then have an objection.
+        self.store()?.keep_changed_keys(&self.scope, &rows).await?;
         let objections = self.admin.objections(dead).await?;
         let mut kept = Vec::new();
         rows.retain(|row| {
@@ -206,13 +210,24 @@ impl AutoReplays {
         });
         if !kept.is_empty() {
             self.store()?.remove_triggers(&kept).await?;
-            let Scope { consumer, source, .. } = &self.scope;
-            tracing::warn!(
-                %consumer, source = %inert(source), dead_letters = kept.len(), first_position = kept[0],
-                "dead letters could run again, but a newer message of their key or a copy of them may have been handled; \
-                 `aftercommit dlq replay --consumer {consumer} --all --dry-run` gives the reasons, and replays them without --dry-run"
-            );
         }
+        self.report_kept(&kept);
         Ok(rows)
+    }
+
+    /// Leaves the dead letters to the operator whose ordering key this instance has changed.
+    pub(super) async fn keep_changed_keys(&self, rows: &[PendingReplay]) -> Result<(), StoreError> {
+        self.report_kept(&self.store()?.keep_changed_keys(&self.scope, rows).await?);
+        Ok(())
+    }
+
+    fn report_kept(&self, kept: &[i64]) {
+        let Some(first_position) = kept.first() else { return };
+        let Scope { consumer, source, .. } = &self.scope;
+        tracing::warn!(
+            %consumer, source = %inert(source), dead_letters = kept.len(), first_position,
+            "dead letters will not run again by themselves, because a newer message of their key or a copy of them may have been handled; \
+             `aftercommit dlq replay --consumer {consumer} --all --dry-run` gives the reasons, and replays them without --dry-run"
+        );
     }
 }

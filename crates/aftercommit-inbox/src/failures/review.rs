@@ -34,13 +34,15 @@ struct Review<'a> {
     context: &'a Context,
     storage: &'a Storage,
     auto_replays: &'a AutoReplays,
+    /// The keys of the dead letters with lower ids have been checked.
+    next_key_check: i64,
 }
 
 /// Runs until the run stops.
 pub(crate) async fn review(context: Arc<Context>) {
     let Some(storage) = context.storage.as_deref().filter(|storage| storage.expects_rows) else { return };
     let Some(auto_replays) = storage.auto_replays.as_deref() else { return };
-    let review = Review { context: &context, storage, auto_replays };
+    let mut review = Review { context: &context, storage, auto_replays, next_key_check: 0 };
     let mut has_warned = false;
     while !context.stop.is_cancelled() {
         let mut search_time = Duration::ZERO;
@@ -72,12 +74,27 @@ impl Review<'_> {
             timeout_at(self.context.settings.ticks.next(interval), self.auto_replays.stored.notified()).await;
     }
 
-    async fn run_triggered(&self, search_time: &mut Duration) -> Result<(), StoreError> {
+    async fn run_triggered(&mut self, search_time: &mut Duration) -> Result<(), StoreError> {
         let began = Instant::now();
         let triggered = self.auto_replays.read().await?;
         *search_time = began.elapsed();
         self.run_provisional(triggered.provisional).await?;
-        self.run_routed(&triggered.routes).await
+        self.run_routed(&triggered.routes).await?;
+        self.check_keys(&triggered.other_routes).await
+    }
+
+    /// An instance that has their route also checks the keys, but the change of the key may have been rolled back by then.
+    async fn check_keys(&mut self, routes: &[Trigger]) -> Result<(), StoreError> {
+        let scope = &self.storage.scope;
+        let has_work = !routes.is_empty() && scope.blocks_keys && !scope.dead_letters_block;
+        while has_work && !self.context.stop.is_cancelled() {
+            let rows =
+                self.auto_replays.store()?.pending(scope, routes, self.next_key_check, BATCH_ROWS).await?;
+            let Some(last) = rows.last() else { break };
+            self.auto_replays.keep_changed_keys(&rows).await?;
+            self.next_key_check = last.id + 1;
+        }
+        Ok(())
     }
 
     async fn run_provisional(&self, provisional: Vec<Provisional>) -> Result<(), StoreError> {

@@ -140,4 +140,8 @@ pub trait AutoReplayStore: Send + Sync {
 
     /// Removes the triggers of these dead letters, so that they wait for an operator.
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
+
+    /// Does the same for those of the rows that do not block their key, and whose key the scope's [rule](Scope::key_rule) changes. Their
+    /// next message would not be recorded, so they also count as possibly overtaken from then on. Returns their ids.
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError>;
 }

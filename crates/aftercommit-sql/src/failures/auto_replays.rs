@@ -12,11 +12,12 @@ use async_trait::async_trait;
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
 use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
-use super::{FailureTables, duration, leasing, placeholders, successors};
+use super::{FailureTables, changed_keys, duration, leasing, placeholders, successors};
 use crate::executor::{Dialect, Durability, Executor, Row, list};
 
 const SEARCHING: &str = "looking for stored messages that can run again";
 const RUNNING: &str = "running stored messages again";
+const KEEPING: &str = "leaving dead letters to an operator";
 
 #[async_trait]
 impl AutoReplayStore for FailureTables {
@@ -108,13 +109,28 @@ impl AutoReplayStore for FailureTables {
     }
 
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
-        let sql = format!(
-            "UPDATE {{failures}} {} SET last_applied = NULL WHERE id IN ({}) AND state || '' = 'dead' AND last_applied < 0",
-            self.db.dialect().using("PRIMARY"),
-            list(rows)
-        );
-        self.db.change("leaving dead letters to an operator", &sql, Durability::Full).await.map(drop)
+        let sql = keep(self.db.dialect(), rows, "last_applied = NULL");
+        self.db.change(KEEPING, &sql, Durability::Full).await.map(drop)
     }
+
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
+        let changed = changed_keys::untracked(&mut *self.db.executor().await?, scope, rows).await?;
+        if !changed.is_empty() {
+            let dialect = self.db.dialect();
+            let assignments = format!("last_applied = NULL, {}", successors::assignment(dialect, None));
+            self.db.change(KEEPING, &keep(dialect, &changed, &assignments), Durability::Full).await?;
+        }
+        Ok(changed)
+    }
+}
+
+/// Changes those of the rows that are still dead letters with a trigger.
+fn keep(dialect: &Dialect, rows: &[i64], assignments: &str) -> String {
+    format!(
+        "UPDATE {{failures}} {} SET {assignments} WHERE id IN ({}) AND state || '' = 'dead' AND last_applied < 0",
+        dialect.using("PRIMARY"),
+        list(rows)
+    )
 }
 
 impl FailureTables {

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use aftercommit_core::key_rule::{KeyRule, keyless_partition};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::failures::{KeyId, LeaseRequest, Leased, Scope, State};
+use aftercommit_inbox::failures::{KeyId, LeaseRequest, Leased, PendingReplay, Scope, State};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::envelope;
+use super::{envelope, marks};
 
 /// Every refresh lists these, which are usually all. Higher ids alone would miss replays and late commits.
 pub(super) const NEWEST: Page = Page { ids: 0..i64::MAX, limit: 128 };
@@ -194,10 +194,8 @@ impl<'a> ChangedKeys<'a> {
                 }
             }
         }
-        let largest = sizes.values().copied().fold(1, usize::max);
-        for ids in
-            Vec::from_iter(sizes.into_keys()).chunks((MAX_LOAD_BYTES / largest).clamp(1, MAX_LOAD_ROWS))
-        {
+        let batch_rows = rows_per_load(sizes.values().copied());
+        for ids in Vec::from_iter(sizes.into_keys()).chunks(batch_rows) {
             let rows = db.load(ids, self.rule.reads_bodies()).await?;
             self.remember(rows).await?;
         }
@@ -205,25 +203,9 @@ impl<'a> ChangedKeys<'a> {
     }
 
     async fn remember(&mut self, rows: Vec<Loaded>) -> Result<(), StoreError> {
-        let (mut messages, mut stored) = (Vec::new(), Vec::new());
-        for row in rows {
-            let (rule, partition) = envelope::rule_and_partition(&row.envelope).unzip();
-            let partition = partition.or(row.partition).map_or(0, i64::cast_unsigned);
-            let partition = row.ordering_key.as_deref().and_then(keyless_partition).unwrap_or(partition);
-            let (mut message, _) = envelope::decode(Some(&row.envelope), row.ordering_key);
-            message.body = row.body;
-            messages.push((message, partition));
-            stored.push((row.id, row.key_id, rule.unwrap_or(0)));
-        }
-        let keys = self.rule.keys(messages).await.map_err(|reason| {
-            StoreError::new(
-                Fault::Unavailable,
-                format!("deriving the keys of stored messages failed: {reason}"),
-            )
-        })?;
-        for ((id, stored_key, rule), key) in stored.into_iter().zip(keys) {
+        for Derived { id, rule, stored_key, current_key } in derive(self.scope, self.rule, rows).await? {
             self.cache.rules.insert(id, rule);
-            if let Some(key) = key.map(|key| self.scope.key_id(&key)).filter(|key| *key != stored_key) {
+            if let Some(key) = current_key.filter(|key| *key != stored_key) {
                 self.cache.current_keys.insert(id, key);
                 self.cache.by_key.insert((key, rule, id));
             }
@@ -248,6 +230,72 @@ impl<'a> ChangedKeys<'a> {
         self.cache.last_recheck = Some(now + delay);
         delay
     }
+}
+
+fn rows_per_load(sizes: impl Iterator<Item = usize>) -> usize {
+    (MAX_LOAD_BYTES / sizes.fold(1, usize::max)).clamp(1, MAX_LOAD_ROWS)
+}
+
+struct Derived {
+    id: i64,
+    /// The rule that it was stored under, which is 0 if it records none.
+    rule: u64,
+    stored_key: KeyId,
+    current_key: Option<KeyId>,
+}
+
+async fn derive(scope: &Scope, own_rule: &KeyRule, rows: Vec<Loaded>) -> Result<Vec<Derived>, StoreError> {
+    let mut messages = Vec::new();
+    let mut derived = Vec::new();
+    for row in rows {
+        let (rule, partition) = envelope::rule_and_partition(&row.envelope).unzip();
+        let partition = partition.or(row.partition).map_or(0, i64::cast_unsigned);
+        let partition = row.ordering_key.as_deref().and_then(keyless_partition).unwrap_or(partition);
+        let (mut message, _) = envelope::decode(Some(&row.envelope), row.ordering_key);
+        message.body = row.body;
+        messages.push((message, partition));
+        derived.push(Derived {
+            id: row.id,
+            rule: rule.unwrap_or(0),
+            stored_key: row.key_id,
+            current_key: None,
+        });
+    }
+    let keys = own_rule.keys(messages).await.map_err(|reason| {
+        StoreError::new(Fault::Unavailable, format!("deriving the keys of stored messages failed: {reason}"))
+    })?;
+    for (row, key) in derived.iter_mut().zip(keys) {
+        row.current_key = key.map(|key| scope.key_id(&key));
+    }
+    Ok(derived)
+}
+
+/// Selects the dead letters that newer messages can overtake unnoticed: they do not block, and their key has changed.
+pub(super) async fn untracked<D: BlockingRows + ?Sized>(
+    db: &mut D,
+    scope: &Scope,
+    rows: &[PendingReplay],
+) -> Result<Vec<i64>, StoreError> {
+    let Some(rule) = scope.key_rule.as_deref() else { return Ok(Vec::new()) };
+    let rows = Vec::from_iter(rows.iter().filter(|row| marks::can_be_overtaken(scope, row)));
+    let is_of_other_rule = |row: &Loaded| {
+        let stored_rule = envelope::rule_and_partition(&row.envelope).map(|(rule, _)| rule);
+        row.ordering_key.is_some() && stored_rule != Some(rule.id())
+    };
+    let mut changed = Vec::new();
+    for batch in rows.chunks(rows_per_load(rows.iter().map(|row| row.size))) {
+        let mut loaded = db.load(&Vec::from_iter(batch.iter().map(|row| row.id)), false).await?;
+        loaded.retain(is_of_other_rule);
+        if loaded.is_empty() {
+            continue;
+        }
+        if rule.reads_bodies() {
+            loaded = db.load(&Vec::from_iter(loaded.iter().map(|row| row.id)), true).await?;
+        }
+        let derived = derive(scope, rule, loaded).await?;
+        changed.extend(derived.iter().filter(|it| it.current_key != Some(it.stored_key)).map(|it| it.id));
+    }
+    Ok(changed)
 }
 
 /// Finishes a long refresh while the instance has no leases that would expire meanwhile.

@@ -6,7 +6,7 @@
 //! An earlier release blocks a key only for a row that is not dead. So a dead letter that must block its key as a retry does gets a
 //! *placeholder*: a copy that is never due. Unlike the dead letter's own row, operators do not see it.
 
-use aftercommit_inbox::failures::{MissingRoute, PendingReplay, State, Transition, Trigger};
+use aftercommit_inbox::failures::{MissingRoute, PendingReplay, Scope, State, Transition, Trigger};
 
 /// A retry that waits for traffic. It has its own mark, so that it loses its trigger when an operator dead-letters it.
 pub(crate) const PROVISIONAL_RETRY: i64 = -1;
@@ -70,6 +70,13 @@ pub(crate) fn replay(
     }
     // It has not run yet, so the later rows of its key can be loaded with it.
     first.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
+}
+
+/// Whether a row is a dead letter that does not block its key, by itself or through a placeholder.
+pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
+    let is_provisional = matches!(row.stamp[..], [_, Some(PROVISIONAL_DEAD), ..]);
+    let blocks = scope.dead_letters_block || scope.blocks_keys && is_provisional;
+    row.state == State::Dead && !blocks
 }
 
 /// Why a row with this mark runs again, for its history.

@@ -97,8 +97,13 @@ pub(super) async fn record_all(
 }
 
 fn record(dialect: &Dialect, dead_letter: i64, successor: Option<&str>) -> String {
+    format!("UPDATE {{failures}} SET {} WHERE id = {dead_letter}", assignment(dialect, successor))
+}
+
+/// Adds a successor to a row's history. `None` is an unknown one.
+pub(super) fn assignment(dialect: &Dialect, successor: Option<&str>) -> String {
     let mut item = HistoryItem::action(FOLLOWED);
     item.successor = successor.map(str::to_owned);
     let line = (dialect.text)(&format!("{}\n", serde_json::json!(item)));
-    format!("UPDATE {{failures}} SET history = history || {line} WHERE id = {dead_letter}")
+    format!("history = history || {line}")
 }

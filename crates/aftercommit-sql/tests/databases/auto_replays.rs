@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::failures::{Blockage, Query, Record, Scope, State, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Objection};
 use aftercommit_inbox::{Consumer, Outcome, Router, Running, Session as _};
 use aftercommit_model_store::Edit;
 
@@ -20,6 +20,7 @@ on_each_database!(
         provisional_dead_letter_blocks_its_key_until_it_is_resolved,
         deployment_with_the_route_runs_its_dead_letters_in_order,
         overtaken_or_rejected_dead_letters_stay_after_a_deployment,
+        dead_letter_stays_if_a_deployment_has_changed_its_key,
     ],
     retry_that_an_operator_dead_letters_stays_dead,
     blocked_messages_are_counted_behind_their_blocker,
@@ -180,10 +181,14 @@ fn order(key: &str, number: u64) -> Message {
     message(key, number).with_type("order")
 }
 
-async fn deploy<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Running {
+async fn routing<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Consumer<S> {
     let router =
         Router::new().on_type("order", it.recorder.clone()).on("refund", refund_version, it.recorder.clone());
-    it.start(Consumer::new(it.store().await, router)).await
+    Consumer::new(it.store().await, router)
+}
+
+async fn deploy<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Running {
+    it.start(routing(it, refund_version).await).await
 }
 
 async fn deployment_with_the_route_runs_its_dead_letters_in_order<S: Store>(database: &Database<S>) {
@@ -226,6 +231,40 @@ async fn overtaken_or_rejected_dead_letters_stay_after_a_deployment<S: Store>(da
         succeeded.sort();
         assert_eq!(succeeded, applied);
         stop(new).await;
+    }
+}
+
+async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(database: &Database<S>) {
+    let change_key_a = |message: &Message| message.key.as_ref().filter(|key| *key == "a").map(|_| "changed");
+    for is_rolled_back in [false, true] {
+        let it = harness(database, retry().blocking_keys()).await;
+        let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&it.subscription));
+        let first = deploy(&it, 1).await;
+        it.send([refund("a", 1), refund("b", 1)]).await;
+        it.expect(0, &[(State::Dead, 2)]).await;
+        let triggers = store.auto_replays().unwrap().triggers(&scope).await.unwrap();
+        let pending = async || store.auto_replays().unwrap().pending(&scope, &triggers, 0, 9).await.unwrap();
+        stop(first).await;
+
+        let second = it.start(routing(&it, 1).await.key_from(change_key_a)).await;
+        it.send([order("a", 2)]).await;
+        it.expect(1, &[(State::Dead, 2)]).await;
+        if is_rolled_back {
+            eventually(async || pending().await.len(), 1).await;
+        }
+        stop(second).await;
+
+        let with_route = routing(&it, 2).await;
+        let third =
+            it.start(if is_rolled_back { with_route } else { with_route.key_from(change_key_a) }).await;
+        eventually(async || pending().await.len(), 0).await;
+        it.expect(2, &DEAD).await;
+        assert_eq!(it.recorder.succeeded(), ["a-2", "b-1"]);
+        let kept = database.store.failure_admin().unwrap().overtaken(&by_id("a-1"), 9).await.unwrap();
+        assert_eq!(Vec::from_iter(kept.into_values()), [Objection::MaybeOvertaken]);
+        stop(third).await;
+        let failures = StoredFailures::new(&database.store).unwrap();
+        failures.run(&by_id("a-1"), &Bulk::discard(), |_, _, _| {}).await.unwrap();
     }
 }
 
