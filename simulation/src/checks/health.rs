@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::quiet::is_quiet;
+use super::quiet::{THRESHOLD, is_quiet};
 use super::view::{Entry, InstanceView, View};
 use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
@@ -98,6 +98,15 @@ fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
     calls.map(|call| call.at).fold(success.at, Duration::min)
 }
 
+/// Whether it has had enough failures in a row to open its circuit breaker. A few slow messages can take minutes for that.
+fn has_reached_threshold(view: &View<'_>, instance: &InstanceView) -> bool {
+    let interruptions = view.faults_since(&STOPS_PROBES, Duration::ZERO).filter_map(|fault| fault.ended);
+    let outage = view.faults_since(&[Fault::DependencyOutage], view.now).map(|fault| fault.began);
+    let from = interruptions.chain(outage).max().unwrap_or_default();
+    let steps = instance.steps.since(from).iter().take_while(|it| it.at < view.ago(TICK));
+    steps.filter(|it| it.step == Step::CallEnded(CallEnd::DependencyUnavailable)).count() >= THRESHOLD
+}
+
 /// Returns the part that should be reported.
 fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static str> {
     let began = |fault| {
@@ -152,6 +161,7 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
         Some("handler")
     } else if instance.settings.has_breaker
         && !is_quiet(view)
+        && (!view.scenario.is_quiet || has_reached_threshold(view, instance))
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))

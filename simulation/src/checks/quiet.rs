@@ -8,7 +8,7 @@ use super::view::{InstanceView, View};
 use crate::history::Step;
 use crate::scenario::settings::Storage;
 
-const THRESHOLD: usize = 5;
+pub(super) const THRESHOLD: usize = 5;
 
 /// How long an instance may take to learn of another one's provisional dead letter.
 const REVIEW_TIME: Duration = Duration::from_secs(15);
