@@ -118,7 +118,7 @@ fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Execut
 }
 
 fn update(db: &mut Engine, mut row: FailureRow, mark: i64) -> Executed {
-    row.due_at = db.now();
+    row.due_at = if row.state == State::Waiting { row.stored_at } else { db.now() };
     let mut item = HistoryItem::action("replayed");
     item.reason = Some(marks::reason(mark).to_owned());
     row.history.push(item);

@@ -239,11 +239,13 @@ async fn make_due<'a>(
 fn update_row(dialect: &Dialect, id: i64, mark: i64, (state, attempts): (State, u32)) -> String {
     let mut item = HistoryItem::action(REPLAYED);
     item.reason = Some(marks::reason(mark).to_owned());
+    // Where keys do not block, the due times order a key's rows, and only its first ones are leased with this change.
+    let due = if state == State::Waiting { "stored_at" } else { dialect.clock.now };
     format!(
         "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, last_applied = NULL, {} WHERE id = {id}",
         dialect.using("PRIMARY"),
         state.as_str(),
-        dialect.clock.now,
+        due,
         noted_item(dialect, item),
     )
 }

@@ -21,6 +21,7 @@ on_each_database!(
         deployment_with_the_route_runs_its_dead_letters_in_order,
         overtaken_or_rejected_dead_letters_stay_after_a_deployment,
         dead_letter_stays_if_a_deployment_has_changed_its_key,
+        dead_letter_runs_before_its_backlog_after_blocking_is_turned_off,
     ],
     retry_that_an_operator_dead_letters_stays_dead,
     blocked_messages_are_counted_behind_their_blocker,
@@ -232,6 +233,19 @@ async fn overtaken_or_rejected_dead_letters_stay_after_a_deployment<S: Store>(da
         assert_eq!(succeeded, applied);
         stop(new).await;
     }
+}
+
+async fn dead_letter_runs_before_its_backlog_after_blocking_is_turned_off<S: Store>(database: &Database<S>) {
+    let mut it = harness(database, retry().blocking_dead_letters()).await;
+    let old = deploy(&it, 1).await;
+    it.send([refund("a", 1), order("a", 2), order("a", 3)]).await;
+    it.expect(0, &[(State::Dead, 1), (State::Waiting, 2)]).await;
+    stop(old).await;
+    it.subscription.retry = retry();
+    let new = deploy(&it, 2).await;
+    it.expect(3, &[]).await;
+    assert_eq!(it.recorder.order_of("a"), [1, 2, 3]);
+    stop(new).await;
 }
 
 async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(database: &Database<S>) {
