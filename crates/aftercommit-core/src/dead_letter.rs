@@ -53,6 +53,8 @@ pub struct Diagnostics {
     pub last_failed_at: Option<OffsetDateTime>,
     /// When the retry is due, if that is later than its return from the retry tier.
     pub not_before: Option<OffsetDateTime>,
+    /// Whether that time is from [`Failure::retry_after`](crate::Failure::retry_after), rather than the delay of an early event.
+    pub is_retry_after: bool,
     /// Which headers are written. Fewer are written if the message would otherwise be too large.
     pub detail: Detail,
 }
@@ -96,6 +98,7 @@ impl Diagnostics {
             first_failed_at: None,
             last_failed_at: None,
             not_before: None,
+            is_retry_after: false,
             detail: Detail::Full,
         }
     }
@@ -131,6 +134,7 @@ impl Diagnostics {
         }
         set_time(headers, header::FIRST_FAILED_AT, self.first_failed_at);
         set_time(headers, header::NOT_BEFORE, self.not_before);
+        set_text(headers, header::RETRY_AFTER, self.is_retry_after.then_some("true"));
         if self.detail == Detail::Full {
             self.write_rest(message, headers);
         }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, Subscription,
+    Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, RetryPolicy,
+    Subscription,
 };
 use aftercommit_inbox::failures::{Query, State, StoredFailures};
 use aftercommit_inbox::letters::Bulk;
@@ -22,6 +23,7 @@ trials!(
     reported_outage_outlasts_another_success_of_its_batch,
     resumed_instance_does_not_take_over_its_own_lease,
     idle_consumer_reports_a_database_outage,
+    named_delay_outlasts_a_deployment_that_turns_on_blocking,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -161,4 +163,27 @@ async fn idle_consumer_reports_a_database_outage(database: &Database, _: &ModelS
             assert_eq!((is_reported, running.health().is_ready()), (!is_available, is_available));
         }
     }
+}
+
+async fn named_delay_outlasts_a_deployment_that_turns_on_blocking(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["a"]).await;
+    let calls = Arc::new(AtomicU32::new(0));
+    let consumer = || {
+        let calls = Arc::clone(&calls);
+        let handler = handler_fn(move |_: &mut AnySession, _| {
+            let is_first = calls.fetch_add(1, Ordering::Relaxed) == 0;
+            let failure = Failure::transient("429").retry_after(SECOND * 350);
+            Box::pin(async move { if is_first { Err(failure) } else { Ok(Handled::Applied) } })
+        });
+        Consumer::new(AnyStore::full(database.connect(4)), handler).key_from(|_| Some("key"))
+    };
+    let old = consumer().start(Arc::clone(&broker), subscription()).await.unwrap();
+    sleep(SECOND * 10).await;
+    old.shutdown().await.unwrap();
+    let blocking = subscription().with_retry(RetryPolicy::default().blocking_keys());
+    let _new = consumer().start(broker, blocking).await.unwrap();
+    sleep(SECOND * 335).await;
+    assert_eq!(calls.load(Ordering::Relaxed), 1);
+    sleep(SECOND * 10).await;
+    assert_eq!(calls.load(Ordering::Relaxed), 2);
 }

@@ -26,6 +26,8 @@ pub const FIRST_FAILED_AT: &str = "aftercommit-first-failed-at";
 pub const LAST_FAILED_AT: &str = "aftercommit-last-failed-at";
 /// When a retry is due whose failure [named its delay](crate::Failure::retry_after) (RFC 3339, the consumer's clock).
 pub const NOT_BEFORE: &str = "aftercommit-not-before";
+/// Present if the failure named the delay of [`NOT_BEFORE`]. Without it, the retry may be an early event, which need not wait for that time.
+pub const RETRY_AFTER: &str = "aftercommit-retry-after";
 /// [`Message::commands`](crate::Message::commands) as text. They are not resent, because the broker would act on
 /// them.
 pub const COMMANDS: &str = "aftercommit-broker-commands";

@@ -94,7 +94,8 @@ impl Context {
     pub(super) fn decide(&self, job: &Job, reason: &Reason) -> State {
         let facts = Facts {
             is_stored: self.storage_for(job).is_some(),
-            blocks_key: self.blocks_key(job),
+            // The copy has left its key's order.
+            blocks_key: self.blocks_key(job) && !matches!(reason, Reason::NotDue(_)),
             is_copy: is_retry_copy(&job.message),
             has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(Instant::now()),
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
@@ -107,7 +108,9 @@ impl Context {
 
     /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
     pub(super) fn admit(&self, lane: usize, jobs: &mut Vec<Job>) -> Vec<(Reason, Job)> {
-        let remaining = |job: &Job| self.remaining_delay(job).filter(|_| !self.blocks_key(job));
+        // Where keys block, there are no retry tiers in which an early event could wait without filling the prefetch.
+        let must_wait = |job: &Job| !self.blocks_key(job) || job.has_retry_after();
+        let remaining = |job: &Job| self.remaining_delay(job).filter(|_| must_wait(job));
         let not_due = |job| (Reason::NotDue(remaining(&job).unwrap_or_default()), job);
         let mut waiting = Vec::from_iter(jobs.extract_if(.., |job| remaining(job).is_some()).map(not_due));
         // A copy needs the message's own error, which only an earlier copy has.
@@ -205,6 +208,8 @@ impl Context {
             State::RetryTier { tier, delay } => {
                 let mut diagnostics = self.diagnostics(&job, reason);
                 diagnostics.not_before = (tier < delay).then(|| environment::now_utc() + delay);
+                let is_named = reason.failed().map_or(job.has_retry_after(), |failed| failed.early.is_none());
+                diagnostics.is_retry_after = tier < delay && is_named;
                 submit(job, &|| Action::MoveToTier { diagnostics: diagnostics.clone(), delay: tier });
             }
             State::Released(delay) => submit(job, &|| Action::Release(Redelivery::After(delay))),

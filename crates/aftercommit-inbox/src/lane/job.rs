@@ -85,6 +85,11 @@ impl Job {
             .then_some(due)
     }
 
+    /// Whether it is a retry copy whose failure named its delay.
+    pub(crate) fn has_retry_after(&self) -> bool {
+        self.message.headers.get(header::RETRY_AFTER).is_some()
+    }
+
     /// The id under which its failures and starts are counted.
     pub(crate) fn counter_key(&self) -> &MessageId {
         self.generated_key.as_ref().unwrap_or(&self.id)
