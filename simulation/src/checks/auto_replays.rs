@@ -39,9 +39,7 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
         Step::Kept => {
             Rule::AutoReplays.require(!may_run(view, *number), "it was left to the operator without a reason")
         }
-        Step::DecodingFailed
-            if !instance.settings.has_route && view.scenario.traffic.is_of_new_type(*number) =>
-        {
+        Step::DecodingFailed if !instance.settings.has_route && lacked_route(view, failure) => {
             let replay = message.steps.0.last().filter(|it| it.step == Step::AutoReplayed);
             let has_lost_lease = |replay: &Entry| {
                 view.had(&DATABASE_FAULTS, replay.at)
@@ -70,11 +68,20 @@ pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
             overdue.contains(&at)
                 && !view.had(&OBSTACLES, at.saturating_sub(RECOVERY_TIME))
                 && may_run(view, *number)
+                && !may_wait_for_its_key(view, *number)
         })
     };
     let late = rows.filter(is_late);
     late.map(|number| Rule::AutoReplays.violated("it did not run again by itself").involving(number))
         .collect()
+}
+
+/// A dead letter without a route runs in the order of its key's rows, so it waits for an earlier one that is retried.
+fn may_wait_for_its_key(view: &View<'_>, number: usize) -> bool {
+    let is_retry_of_key = |other: &usize| {
+        view.key(*other) == view.key(number) && view.messages[*other].row == Some(State::Retrying)
+    };
+    !view.messages[number].is_provisional && view.unfinished_rows.iter().any(is_retry_of_key)
 }
 
 fn lacked_route(view: &View<'_>, failure: &Entry) -> bool {
@@ -143,7 +150,10 @@ fn triggered_at(view: &View<'_>, number: usize) -> Option<Duration> {
     let failure = message.steps.last(Step::is_failure)?;
     if message.is_provisional {
         let is_evidence = |it: &&Entry| {
-            view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
+            // An instance that is killed may not have shared its last successes.
+            let exit = it.instance.and_then(|number| view.instances[number].exit.as_ref());
+            exit.is_none_or(|(exited, _)| *exited > it.at + TICK)
+                && view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
                 && view.messages[it.number].published_at() > failure.at + TICK
         };
         return view.successes.since(failure.at).iter().find(is_evidence).map(|it| it.at);
@@ -181,6 +191,6 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
 }
 
 /// Whether the inbox may have pruned the record of a copy that was handled after this time.
-pub(super) fn may_be_forgotten(view: &View<'_>, since: Duration) -> bool {
+fn may_be_forgotten(view: &View<'_>, since: Duration) -> bool {
     since + RETENTION <= view.now + TICK && view.instances.iter().any(|it| it.settings.has_retention)
 }

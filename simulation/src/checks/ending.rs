@@ -9,8 +9,10 @@ use aftercommit_inbox::failures::State;
 use super::quiet::is_quiet;
 use super::view::View;
 use super::{Rule, TICK, Violation};
-use crate::history::{Event, Kind, Step};
+use crate::history::{CallEnd, Event, Kind, Step};
 use crate::scenario::faults::Fault;
+use crate::scenario::settings::Blocking;
+use crate::scenario::traffic::NAMED_DELAY;
 
 const BREAKER: &str = "circuit breaker";
 
@@ -56,6 +58,7 @@ impl Ending {
     pub(super) fn record(&mut self, view: &View<'_>, event: &Event) {
         let Kind::Message(number, step) = event.kind else { return };
         match step {
+            Step::Published => self.quiet_since = None,
             // An early event has its own timeout.
             _ if step.is_dead_letter() || matches!(step, Step::Applied | Step::Stored(State::Early)) => {
                 self.failing.remove(&number);
@@ -63,7 +66,12 @@ impl Ending {
             // A lease's failed completion is retried within its call's lane, which has its own limit.
             Step::CallEnded(_) if step.is_failure() && !view.messages[number].is_applied => {
                 let first = Failing { since: view.now, failures: 0, is_alone: true };
-                self.failing.entry(number).or_insert(first).failures += 1;
+                let failing = self.failing.entry(number).or_insert(first);
+                failing.failures += 1;
+                // The handler's own delay is not part of the policy's total time.
+                if step == Step::CallEnded(CallEnd::NamedDelay) {
+                    failing.since += NAMED_DELAY;
+                }
             }
             _ => {}
         }
@@ -85,7 +93,7 @@ impl Ending {
         self.failing.retain(|number, failing| {
             failing.is_alone &= is_quiet;
             let limits = if failing.is_alone { QUIET } else { BUSY };
-            let is_excused = is_open || is_interrupted || has_waiting_behind(view, *number);
+            let is_excused = is_open || is_interrupted || has_blocked_key(view, *number);
             let is_overdue = failing.failures > limits.failures || failing.since + limits.time < view.now;
             if is_overdue && !is_excused {
                 let description =
@@ -98,9 +106,12 @@ impl Ending {
     }
 }
 
-/// It may also wait behind another one itself, after a replay of that.
-fn has_waiting_behind(view: &View<'_>, number: usize) -> bool {
+/// Whether others wait behind it, or it waits itself after a replay or a change of the blocking.
+fn has_blocked_key(view: &View<'_>, number: usize) -> bool {
     let Some(key) = view.key(number) else { return false };
     let is_waiting = |other: &usize| view.messages[*other].row == Some(State::Waiting);
-    view.unfinished_rows.iter().any(|other| view.key(*other) == Some(key) && is_waiting(other))
+    let has_key = |other: &usize| view.key(*other) == Some(key);
+    let dead_letters_block = view.running().any(|it| it.settings.blocking == Blocking::DeadLetters);
+    view.unfinished_rows.iter().any(|other| has_key(other) && is_waiting(other))
+        || dead_letters_block && view.dead_rows.iter().any(has_key)
 }

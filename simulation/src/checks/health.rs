@@ -98,11 +98,16 @@ fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
     calls.map(|call| call.at).fold(success.at, Duration::min)
 }
 
-/// Whether it has had enough failures in a row to open its circuit breaker. A few slow messages can take minutes for that.
+/// Whether it has had enough failures in a row to open its circuit breaker. A few slow messages can take minutes for that,
+/// and can move to another instance.
 fn has_reached_threshold(view: &View<'_>, instance: &InstanceView) -> bool {
     let interruptions = view.faults_since(&STOPS_PROBES, Duration::ZERO).filter_map(|fault| fault.ended);
     let outage = view.faults_since(&[Fault::DependencyOutage], view.now).map(|fault| fault.began);
-    let from = interruptions.chain(outage).max().unwrap_or_default();
+    let others = view.instances_since(view.now).filter(|it| it.number != instance.number);
+    let moves =
+        others.filter_map(|it| it.steps.last(|step| matches!(step, Step::Called(_)))).map(|call| call.at);
+    let counted = instance.steps.last(|step| matches!(step, Step::AttemptSpent(_))).map(|it| it.at);
+    let from = interruptions.chain(outage).chain(moves).chain(counted).max().unwrap_or_default();
     let steps = instance.steps.since(from).iter().take_while(|it| it.at < view.ago(TICK));
     steps.filter(|it| it.step == Step::CallEnded(CallEnd::DependencyUnavailable)).count() >= THRESHOLD
 }

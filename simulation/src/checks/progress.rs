@@ -9,7 +9,6 @@ use aftercommit_inbox::failures::State;
 use aftercommit_memory::QueueKind;
 
 use super::attempts::delay_after;
-use super::auto_replays::may_be_forgotten;
 use super::view::View;
 use super::{LEASE, RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
@@ -101,10 +100,10 @@ impl Progress {
         if blocking == Some(Blocking::DeadLetters) {
             keys.extend(view.dead_rows.iter().filter_map(|number| view.key(*number)));
         }
-        // A dead letter that blocks as a retry does, and that a replay would keep because of its age, waits for the operator.
+        // A provisional dead letter blocks as a retry does, even if it may not run again by itself. `AutoReplays` checks the reason.
         let needs_operator = |number: &&usize| {
-            let message = &view.messages[**number];
-            message.provisional_dead_letters > 0 && may_be_forgotten(view, message.published_at())
+            let since_stored = view.messages[**number].steps.after(|step| matches!(step, Step::Stored(_)));
+            [Step::Provisional, Step::Kept].iter().all(|step| since_stored.iter().any(|it| it.step == *step))
         };
         keys.extend(view.dead_rows.iter().filter(needs_operator).filter_map(|number| view.key(*number)));
         view.pending.iter().copied().filter(move |number| {
