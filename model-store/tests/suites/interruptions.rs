@@ -9,7 +9,7 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_inbox::failures::{Query, State, StoredFailures};
-use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{
     Consumer, Handled, InboxStore as _, Lease, Outcome, Session as _, handler_fn, lease_fn,
 };
@@ -24,6 +24,8 @@ trials!(
     resumed_instance_does_not_take_over_its_own_lease,
     idle_consumer_reports_a_database_outage,
     named_delay_outlasts_a_deployment_that_turns_on_blocking,
+    claim_ahead_ends_before_its_message_is_stored_behind_a_provisional_dead_letter,
+    last_failing_message_ends_although_others_have_opened_the_breaker,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,6 +41,11 @@ fn id_of(message: &Message) -> String {
 async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<dyn Broker> {
     let broker = crate::new_broker();
     broker.declare(subscription).await.unwrap();
+    publish(&*broker, ids).await;
+    broker
+}
+
+async fn publish(broker: &dyn Broker, ids: &[&'static str]) {
     let publisher = broker.publisher().await.unwrap();
     for id in ids {
         let message = Message::new("").with_id(*id);
@@ -47,7 +54,6 @@ async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<d
             .await
             .unwrap();
     }
-    broker
 }
 
 async fn dead_letter_is_not_reported_if_its_row_is_gone(database: &Database, store: &ModelStore) {
@@ -179,11 +185,76 @@ async fn named_delay_outlasts_a_deployment_that_turns_on_blocking(database: &Dat
     };
     let old = consumer().start(Arc::clone(&broker), subscription()).await.unwrap();
     sleep(SECOND * 10).await;
-    old.shutdown().await.unwrap();
+    old.until(async {}).await.unwrap();
     let blocking = subscription().with_retry(RetryPolicy::default().blocking_keys());
     let _new = consumer().start(broker, blocking).await.unwrap();
     sleep(SECOND * 335).await;
     assert_eq!(calls.load(Ordering::Relaxed), 1);
     sleep(SECOND * 10).await;
     assert_eq!(calls.load(Ordering::Relaxed), 2);
+}
+
+async fn last_failing_message_ends_although_others_have_opened_the_breaker(
+    database: &Database,
+    store: &ModelStore,
+) {
+    const OTHERS: [&str; 5] = ["a", "b", "c", "d", "e"];
+    let retry = RetryPolicy::new([SECOND * 600]).unwrap();
+    let subscription = subscription().failures_in_database().with_retry(retry);
+    let broker = broker_with(&subscription, &["bad"]).await;
+    let handler = handler_fn(|_: &mut AnySession, message| {
+        let is_good = id_of(message).starts_with("good");
+        Box::pin(async move { if is_good { Ok(Handled::Applied) } else { Err(Failure::transient("503")) } })
+    });
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).circuit_breaker();
+    let running = consumer.start(Arc::clone(&broker), subscription).await.unwrap();
+    // It spends its first attempt, and a success confirms the next one in advance.
+    for ids in [&["good-1"][..], &["good-2"], &OTHERS] {
+        sleep(SECOND * 2).await;
+        publish(&*broker, ids).await;
+        sleep(SECOND * 20).await;
+    }
+    assert!(!running.health().is_ready());
+    for id in OTHERS {
+        let retry = Query::new(DeadLetterFilter::new().message_id(id)).state(State::Retrying);
+        StoredFailures::new(store).unwrap().run(&retry, &Bulk::discard(), |_, _, _| {}).await.unwrap();
+    }
+    sleep(SECOND * 700).await;
+    assert_eq!((running.counts().get(Outcome::Parked), running.health().is_ready()), (1, true));
+}
+
+async fn claim_ahead_ends_before_its_message_is_stored_behind_a_provisional_dead_letter(
+    database: &Database,
+    _: &ModelStore,
+) {
+    const CALL: Duration = Duration::from_millis(10);
+    let retry = RetryPolicy::new([SECOND * 5]).unwrap();
+    let subscription = subscription().failures_in_database().with_retry(retry);
+    let broker = broker_with(&subscription, &["a-1"]).await;
+    let is_outage = Arc::new(AtomicBool::new(true));
+    let succeeded = Arc::new(Mutex::new(Vec::new()));
+    let shared = (Arc::clone(&is_outage), Arc::clone(&succeeded));
+    let handler = handler_fn(move |_: &mut AnySession, message| {
+        let (is_outage, succeeded) = shared.clone();
+        Box::pin(async move {
+            sleep(CALL).await;
+            if is_outage.load(Ordering::Relaxed) {
+                return Err(Failure::transient("503"));
+            }
+            succeeded.lock().unwrap().push(id_of(message));
+            Ok(Handled::Applied)
+        })
+    });
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).circuit_breaker();
+    let consumer = consumer.key_from(|message| id_of(message).chars().next().map(String::from));
+    let running = consumer.start(Arc::clone(&broker), subscription).await.unwrap();
+    sleep(SECOND * 22).await;
+    is_outage.store(false, Ordering::Relaxed);
+    // The first message leaves an idle session, which the lanes share. The commit of the second claims the third.
+    publish(&*broker, &["b-1"]).await;
+    sleep(CALL * 5).await;
+    publish(&*broker, &["b-2", "a-2"]).await;
+    sleep(SECOND * 30).await;
+    assert_eq!(*succeeded.lock().unwrap(), ["b-1", "b-2", "a-1", "a-2"]);
+    assert_eq!((running.counts().get(Outcome::Applied), running.counts().get(Outcome::Parked)), (4, 1));
 }

@@ -103,8 +103,9 @@ impl<S: InboxStore> Connection<S> {
         self.sessions.put(self.session.take(), self.context.settings.keeps_idle_sessions);
     }
 
-    /// The same before a lease handler's call, which may be long: a connection that was opened only for the lease returns to the pool.
-    pub(super) fn release_for_call(&mut self) {
+    /// The same before a call that needs the pool, such as a lease handler's: a connection that the lane has opened returns to it.
+    pub(super) async fn release_for_call(&mut self) {
+        self.undo_claim_ahead().await;
         self.sessions.put(self.session.take(), false);
     }
 

@@ -115,7 +115,7 @@ impl<S: InboxStore> Lane<S> {
                 }
                 Err(error) => {
                     self.connection.recover(&error, 0).await;
-                    self.connection.release_for_call();
+                    self.connection.release_for_call().await;
                 }
             }
         }
@@ -167,7 +167,7 @@ impl<S: InboxStore> Lane<S> {
         if job.is_ignored {
             return self.run_transactions(&AnyHandler::Single(Arc::new(Ignore)), vec![job]).await;
         }
-        self.connection.release_for_call();
+        self.connection.release_for_call().await;
         let Some(calling) = self.enter_call(std::slice::from_ref(&job)).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };

@@ -31,13 +31,16 @@ impl<S: InboxStore> Lane<S> {
         let has_new_messages = context.dispatch.lock().has_new_messages();
         // Nothing is known about the backlog of a source that is not connected.
         let is_unknown = !context.source_health.is_up();
-        if has_new_messages || is_unknown || job.admission.is_some_and(|it| it.follows_success) {
+        // An open breaker counts no failure, so it would keep the message from ending.
+        let is_confirmed =
+            job.admission.is_some_and(|it| it.follows_success) && !context.dispatch.lock().is_breaker_open();
+        if has_new_messages || is_unknown || is_confirmed {
             return false;
         }
         let threshold = context.settings.breaker.threshold as usize;
         let own_success = context.dispatch.lock().last_success();
         // The query needs a connection of its own.
-        self.connection.release_for_call();
+        self.connection.release_for_call().await;
         // After an error the failure is uncounted, and storing it reports the database.
         auto_replays.is_quiet(row.id, threshold, own_success).await.unwrap_or(false)
     }
@@ -64,7 +67,7 @@ impl<S: InboxStore> Lane<S> {
         let keys = BTreeSet::from_iter(behind.iter().filter_map(key_id));
         let settings = &self.context.settings;
         let records = Vec::from_iter(behind.iter().map(|it| unhandled_record(&storage.scope, it, settings)));
-        self.connection.release_for_call();
+        self.connection.release_for_call().await;
         let stored = async {
             auto_replays.run_first(&keys).await?;
             storage.store.enqueue(&storage.scope, &records).await
