@@ -108,7 +108,8 @@ fn has_traffic_since(view: &View<'_>, number: usize, at: Duration) -> bool {
 /// Whether a later message of its key was applied while it was a dead letter.
 fn is_overtaken(view: &View<'_>, number: usize) -> bool {
     let message = &view.messages[number];
-    let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.is_dead) else {
+    let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.row == Some(State::Dead))
+    else {
         return false;
     };
     let is_later = |it: &&Entry| it.number > number && view.key(it.number) == view.key(number);

@@ -59,8 +59,13 @@ impl Ending {
         let Kind::Message(number, step) = event.kind else { return };
         match step {
             Step::Published => self.quiet_since = None,
-            // An early event has its own timeout.
-            _ if step.is_dead_letter() || matches!(step, Step::Applied | Step::Stored(State::Early)) => {
+            // An early event has its own timeout. A redelivery that replaces its dead letter is only reported.
+            _ if step.is_dead_letter()
+                || matches!(
+                    step,
+                    Step::Applied | Step::Stored(State::Early) | Step::DeadLetterReported(..)
+                ) =>
+            {
                 self.failing.remove(&number);
             }
             // A lease's failed completion is retried within its call's lane, which has its own limit.

@@ -129,10 +129,9 @@ fn delay_from(view: &View<'_>, number: usize, step: Step) -> Option<Duration> {
         Step::AttemptSpent(count) => delay_after(message, count)?,
         Step::Copied(QueueKind::RetryTier(delay)) => delay,
         // A fault can delay the row, and the retry with it.
-        Step::Stored(State::Retrying) => match message.last_attempt() {
-            Some((count, _)) => delay_after(message, count)?,
-            None => RETRY_DELAYS[0],
-        },
+        Step::Stored(State::Retrying) => {
+            delay_after(message, message.last_attempt().map_or(1, |(count, _)| count))?
+        }
         _ => return None,
     };
     Some(delay)
