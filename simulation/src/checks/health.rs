@@ -66,7 +66,12 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
             "source" | "tiers" | "dead letters" => broker,
             "database" | "stored failures" | "lease completion" => database,
             "consumer" => broker || database || had(&[Fault::Pause], recently),
-            "handler" => had(&[Fault::ReportedOutage], until_success) || database,
+            "handler" => {
+                // A slow call reports an outage after it has ended.
+                let is_report = |entry: &Entry| entry.step == Step::CallEnded(CallEnd::ReportedOutage);
+                let has_reported = instance.steps.since(until_success).iter().any(is_report);
+                had(&[Fault::ReportedOutage], until_success) || has_reported || database
+            }
             "prefetch" => !view.pending.is_empty() || view.applied_at.last() >= Some(&recently),
             // Only a success tells bad messages from an outage. It is shared unless its instance stops or loses the database first.
             "circuit breaker" => {
