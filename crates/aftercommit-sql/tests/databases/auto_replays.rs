@@ -240,6 +240,10 @@ async fn dead_letter_runs_before_its_backlog_after_blocking_is_turned_off<S: Sto
     let old = deploy(&it, 1).await;
     it.send([refund("a", 1), order("a", 2), order("a", 3)]).await;
     it.expect(0, &[(State::Dead, 1), (State::Waiting, 2)]).await;
+    // A backlog that is due would run at the start, and the dead letter would be kept as overtaken.
+    let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&it.subscription));
+    let next_due = async || store.pending(&scope).await.unwrap().next_due;
+    eventually(async || next_due().await.is_some_and(|due| due > Duration::from_mins(1)), true).await;
     stop(old).await;
     it.subscription.retry = retry();
     let new = deploy(&it, 2).await;
