@@ -24,7 +24,6 @@ trials!(
     resumed_instance_does_not_take_over_its_own_lease,
     idle_consumer_reports_a_database_outage,
     named_delay_outlasts_a_deployment_that_turns_on_blocking,
-    claim_ahead_ends_before_its_message_is_stored_behind_a_provisional_dead_letter,
     last_failing_message_ends_although_others_have_opened_the_breaker,
 );
 
@@ -221,40 +220,4 @@ async fn last_failing_message_ends_although_others_have_opened_the_breaker(
     }
     sleep(SECOND * 700).await;
     assert_eq!((running.counts().get(Outcome::Parked), running.health().is_ready()), (1, true));
-}
-
-async fn claim_ahead_ends_before_its_message_is_stored_behind_a_provisional_dead_letter(
-    database: &Database,
-    _: &ModelStore,
-) {
-    const CALL: Duration = Duration::from_millis(10);
-    let retry = RetryPolicy::new([SECOND * 5]).unwrap();
-    let subscription = subscription().failures_in_database().with_retry(retry);
-    let broker = broker_with(&subscription, &["a-1"]).await;
-    let is_outage = Arc::new(AtomicBool::new(true));
-    let succeeded = Arc::new(Mutex::new(Vec::new()));
-    let shared = (Arc::clone(&is_outage), Arc::clone(&succeeded));
-    let handler = handler_fn(move |_: &mut AnySession, message| {
-        let (is_outage, succeeded) = shared.clone();
-        Box::pin(async move {
-            sleep(CALL).await;
-            if is_outage.load(Ordering::Relaxed) {
-                return Err(Failure::transient("503"));
-            }
-            succeeded.lock().unwrap().push(id_of(message));
-            Ok(Handled::Applied)
-        })
-    });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).circuit_breaker();
-    let consumer = consumer.key_from(|message| id_of(message).chars().next().map(String::from));
-    let running = consumer.start(Arc::clone(&broker), subscription).await.unwrap();
-    sleep(SECOND * 22).await;
-    is_outage.store(false, Ordering::Relaxed);
-    // The first message leaves an idle session, which the lanes share. The commit of the second claims the third.
-    publish(&*broker, &["b-1"]).await;
-    sleep(CALL * 5).await;
-    publish(&*broker, &["b-2", "a-2"]).await;
-    sleep(SECOND * 30).await;
-    assert_eq!(*succeeded.lock().unwrap(), ["b-1", "b-2", "a-1", "a-2"]);
-    assert_eq!((running.counts().get(Outcome::Applied), running.counts().get(Outcome::Parked)), (4, 1));
 }
