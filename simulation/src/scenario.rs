@@ -31,8 +31,6 @@ const NEW_TYPE_EVERY: u64 = 9;
 
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
-    /// Whether its source gets only a few messages.
-    pub(crate) is_quiet: bool,
     pub(crate) distribution: Distribution,
     /// The maximum time of a round trip to the database.
     pub(crate) latency: Duration,
@@ -69,7 +67,7 @@ impl Scenario {
         let faults = faults::schedule(random, end, settings, is_quiet);
         let mut traffic = Traffic::choose(random, end, settings, distribution, &faults, is_quiet);
         traffic.has_new_type = has_new_type;
-        Self { seed, is_quiet, distribution, latency, settings, faults, traffic }
+        Self { seed, distribution, latency, settings, faults, traffic }
     }
 }
 

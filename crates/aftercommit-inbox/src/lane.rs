@@ -159,8 +159,8 @@ impl<S: InboxStore> Lane<S> {
         self.wait(jobs, limiter.acquire(permits)).await
     }
 
-    /// Pauses consumption after an infrastructure failure, and backs off. The lane keeps the jobs, and so their keys' order.
-    async fn wait_for_infrastructure(&mut self, jobs: &[Job], failed: &Failed) {
+    /// Pauses consumption after an infrastructure failure, and returns the backoff. The lane keeps its jobs, and so their keys' order.
+    fn pause_for_infrastructure(&mut self, failed: &Failed) -> Duration {
         let Context { consumer, health, metrics, handler_gate, policy, .. } = &*self.context;
         tracing::warn!(%consumer, lane = self.index, error = %inert(&failed.error), "the handler reports an infrastructure failure; pausing consumption");
         health.record_error(&failed.error);
@@ -169,7 +169,7 @@ impl<S: InboxStore> Lane<S> {
         }
         let reruns = self.outage.as_ref().map_or(0, |(_, reruns)| reruns.saturating_add(1));
         self.outage = Some((handler_gate.pause(&readable(&failed.error, MAX_ERROR)), reruns));
-        self.back_off(jobs, outage_backoff(reruns).max(policy.named_delay(failed).unwrap_or_default())).await;
+        outage_backoff(reruns).max(policy.named_delay(failed).unwrap_or_default())
     }
 
     /// Waits after a handler's failure. A crash meanwhile is not the message's fault.

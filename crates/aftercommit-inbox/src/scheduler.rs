@@ -194,7 +194,7 @@ impl Scheduler {
                 if self.is_blocked(lane, &job) {
                     self.requeue(lane, job.deliveries);
                 // A hold would also stop the key's earlier jobs of this batch.
-                } else if !jobs.is_empty() || self.breaker.may_run(&job, now) {
+                } else if !jobs.is_empty() || self.breaker.may_run(&job) {
                     jobs.push(job);
                 } else if may_leave(&job)
                     && self.holds.next_probe().is_some()
@@ -362,6 +362,11 @@ impl Scheduler {
 
     pub(crate) const fn is_breaker_open(&self) -> bool {
         self.breaker.is_open()
+    }
+
+    /// Records that the source's failing messages are still being retried, on any instance.
+    pub(crate) const fn record_retrying(&mut self, now: Instant) {
+        self.breaker.record_retrying(now);
     }
 
     /// Updates the circuit breaker's health, and returns whether messages are still failing.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::Detail;
 use aftercommit_core::{
-    Broker, Delivery, Destination, Diagnostics, MessageId, Outgoing, PublishError, Publisher, Receipt,
-    Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain, inert, trace,
+    Broker, Delivery, Destination, Diagnostics, FailureClass, MessageId, Outgoing, PublishError, Publisher,
+    Receipt, Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain, inert, trace,
 };
 use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
@@ -189,8 +189,8 @@ impl Settler {
         self.acknowledge(delivery, kind).await;
     }
 
-    /// Returns whether it succeeded.
-    async fn acknowledge(&self, delivery: Delivery, kind: EvidenceKind) -> bool {
+    /// Returns `None` if it failed.
+    async fn acknowledge(&self, delivery: Delivery, kind: EvidenceKind) -> Option<Settled> {
         let evidence = Evidence::new(&delivery, kind);
         let member = self.deps.acknowledgements.id_of(&delivery);
         let settled = settle(delivery, evidence).await;
@@ -199,7 +199,7 @@ impl Settler {
             // Boxed, so that the futures of all other deliveries stay small.
             Box::pin(self.deps.acknowledgements.record(member)).await;
         }
-        settled.is_ok()
+        settled.ok()
     }
 
     fn record(&self, settled: &Result<Settled, SettleError>) {
@@ -222,9 +222,10 @@ impl Settler {
         self.report_dead_letter(&diagnostics, &receipt.destination);
         // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
         // order, many originals would wait for the database, and could be redelivered and dead-lettered twice.
-        if self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await
-            && let Some(id) = id
-        {
+        let Some(settled) = self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await else { return };
+        // A crash loses a staged acknowledgement. Two messages that crash would then keep giving each other new starts.
+        let keeps_starts = settled == Settled::Staged && diagnostics.class == FailureClass::Crash;
+        if let Some(id) = id.filter(|_| !keeps_starts) {
             (self.deps.reset_attempts)(id).await;
         }
     }

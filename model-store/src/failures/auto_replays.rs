@@ -5,13 +5,13 @@ use std::time::Duration;
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, State, Trigger, Unfinished,
+    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
 };
 use aftercommit_inbox::retention::MAX_AGE;
 use async_trait::async_trait;
 
 use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD};
-use super::{changed_keys, changes, keys, leasing, successors, table};
+use super::{changed_keys, changes, envelope, keys, leasing, successors, table};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::FailureRow;
@@ -33,22 +33,26 @@ fn failed_ago(db: &Engine, row: &FailureRow) -> Option<Duration> {
     Some((db.now() - row.last_failed_at?).try_into().unwrap_or_default())
 }
 
-fn stamp(db: &Engine, row: &FailureRow) -> Vec<Option<i64>> {
-    vec![
-        row.last_failed_at.and_then(|at| at.unix_timestamp_nanos().try_into().ok()),
-        row.last_applied,
-        Some(row.is_waiting().into()),
-        successors::awaiting(db, row.key_id),
-        keys::waiting(db, row.key_id, keys::Order::Sequence).first().map(|first| first.id),
-    ]
+fn stamp(db: &Engine, row: &FailureRow) -> Stamp {
+    let mut stamp = Stamp::default();
+    stamp.failed_at = row.last_failed_at.and_then(|at| at.unix_timestamp_nanos().try_into().ok());
+    stamp.mark = row.last_applied;
+    stamp.is_dead = !row.is_waiting();
+    stamp.awaits_successor = successors::awaiting(db, row.key_id);
+    stamp.first_unfinished =
+        keys::waiting(db, row.key_id, keys::Order::Sequence).first().map(|first| first.id);
+    stamp
 }
 
-fn pending(db: &Engine, row: &FailureRow) -> PendingReplay {
+fn pending(db: &Engine, scope: &Scope, row: &FailureRow) -> PendingReplay {
+    let stored_rule = envelope::rule_and_partition(&row.envelope).map(|(rule, _)| rule);
     let mut it = PendingReplay::new(row.id, row.key_id, row.state);
     it.failed_ago = failed_ago(db, row).unwrap_or_default();
     it.has_waiting = table::rows_of(db, row.key_id).any(|other| other.state == State::Waiting);
     it.stored_ago = (db.now() - row.stored_at).try_into().unwrap_or_default();
     it.size = row.size;
+    it.has_other_rule =
+        row.ordering_key.is_some() && stored_rule != scope.key_rule.as_ref().map(|rule| rule.id());
     it.stamp = stamp(db, row);
     it
 }
@@ -107,20 +111,19 @@ fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Execut
     }
     let mut changed = Vec::new();
     for (wanted, row) in unchanged {
-        let [_, Some(mark), _, _, first] = wanted.stamp[..] else { continue };
-        let Some((state, attempts)) = marks::replay(wanted, mark, row.attempts, first) else { continue };
+        let Some((state, attempts)) = marks::replay(wanted, row.attempts) else { continue };
         changed.push((row.key_id, row.id));
         delete_placeholder(db, row.id)?;
-        update(db, FailureRow { state, attempts, last_applied: None, ..row }, mark)?;
+        update(db, FailureRow { state, attempts, last_applied: None, ..row }, marks::reason(wanted))?;
     }
     changes::delete_empty_keys(db, locked)?;
     Ok(changed)
 }
 
-fn update(db: &mut Engine, mut row: FailureRow, mark: i64) -> Executed {
+fn update(db: &mut Engine, mut row: FailureRow, reason: &str) -> Executed {
     row.due_at = if row.state == State::Waiting { row.stored_at } else { db.now() };
     let mut item = HistoryItem::action("replayed");
-    item.reason = Some(marks::reason(mark).to_owned());
+    item.reason = Some(reason.to_owned());
     row.history.push(item);
     if let Some(key) = row.message_key() {
         db.attempts.update(&key, |counters| counters.failures = row.attempts)?;
@@ -170,7 +173,7 @@ impl AutoReplayStore for Tables {
         let is_selected =
             |row: &&FailureRow| row.id >= from && trigger(row).is_some_and(|it| triggers.contains(&it));
         let find = |db: &Engine| {
-            rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, row)).collect()
+            rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, scope, row)).collect()
         };
         self.0.read(SEARCHING, find).await
     }

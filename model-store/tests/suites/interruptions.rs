@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_core::envelope::header;
 use aftercommit_core::{
     Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, RetryPolicy,
     Subscription,
@@ -11,9 +12,10 @@ use aftercommit_core::{
 use aftercommit_inbox::failures::{Query, State, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{
-    Consumer, Handled, InboxStore as _, Lease, Outcome, Session as _, handler_fn, lease_fn,
+    Consumer, Handled, InboxStore as _, Lease, Outcome, Session as _, handler_fn, lease_fn, sequenced,
 };
-use aftercommit_model_store::{Database, ModelStore};
+use aftercommit_memory::{Distribution, MemoryBroker};
+use aftercommit_model_store::{Connection, Database, ModelStore, Reply};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::sleep;
 
@@ -25,26 +27,29 @@ trials!(
     idle_consumer_reports_a_database_outage,
     named_delay_outlasts_a_deployment_that_turns_on_blocking,
     last_failing_message_ends_although_others_have_opened_the_breaker,
+    claim_that_was_sent_ahead_ends_when_its_message_is_stored,
+    attempt_is_stored_although_another_lane_has_blocked_its_stored_key,
+    crashed_message_does_not_run_again_if_its_acknowledgement_is_lost,
 );
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-fn subscription() -> Subscription {
+pub(crate) fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap()
 }
 
-fn id_of(message: &Message) -> String {
+pub(crate) fn id_of(message: &Message) -> String {
     String::from_utf8_lossy(message.id.as_deref().unwrap()).into_owned()
 }
 
-async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<dyn Broker> {
+pub(crate) async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<dyn Broker> {
     let broker = crate::new_broker();
     broker.declare(subscription).await.unwrap();
     publish(&*broker, ids).await;
     broker
 }
 
-async fn publish(broker: &dyn Broker, ids: &[&'static str]) {
+pub(crate) async fn publish(broker: &dyn Broker, ids: &[&'static str]) {
     let publisher = broker.publisher().await.unwrap();
     for id in ids {
         let message = Message::new("").with_id(*id);
@@ -220,4 +225,110 @@ async fn last_failing_message_ends_although_others_have_opened_the_breaker(
     }
     sleep(SECOND * 700).await;
     assert_eq!((running.counts().get(Outcome::Parked), running.health().is_ready()), (1, true));
+}
+
+async fn claim_that_was_sent_ahead_ends_when_its_message_is_stored(database: &Database, _: &ModelStore) {
+    let retry = RetryPolicy::new([SECOND, SECOND * 600]).unwrap();
+    let subscription = subscription().failures_in_database().with_retry(retry);
+    let broker = broker_with(&subscription, &["a1"]).await;
+    let is_down = Arc::new(AtomicBool::new(true));
+    let applied = Arc::new(Mutex::new(Vec::new()));
+    let handler = handler_fn({
+        let is_down = Arc::clone(&is_down);
+        let applied = Arc::clone(&applied);
+        move |_: &mut AnySession, message| {
+            let is_down = is_down.load(Ordering::Relaxed);
+            applied.lock().unwrap().extend((!is_down).then(|| id_of(message)));
+            Box::pin(async move {
+                sleep(SECOND / 10).await;
+                if is_down { Err(Failure::transient("503")) } else { Ok(Handled::Applied) }
+            })
+        }
+    });
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler)
+        .key_from(|message| Some(id_of(message)[..1].to_owned()))
+        .circuit_breaker()
+        .lanes(1);
+    let running = consumer.start(Arc::clone(&broker), subscription).await.unwrap();
+    sleep(SECOND * 3).await;
+    is_down.store(false, Ordering::Relaxed);
+    // The commit of `b1` claims `a2`, which is then stored behind the provisional retry of `a1`.
+    publish(&*broker, &["b1", "a2"]).await;
+    database.set_interceptor(|statement| {
+        let is_poll = statement.name == "polling stored messages";
+        Reply { latency: SECOND * if is_poll { 4 } else { 0 }, loss: None }
+    });
+    sleep(SECOND).await;
+    assert_eq!((database.stored_backlog(), database.open_transactions()), (2, 0));
+    sleep(SECOND * 30).await;
+    assert_eq!(*applied.lock().unwrap(), ["b1", "a1", "a2"]);
+    assert_eq!([Outcome::Applied, Outcome::Parked].map(|it| running.counts().get(it)), [3, 0]);
+}
+
+async fn attempt_is_stored_although_another_lane_has_blocked_its_stored_key(
+    database: &Database,
+    store: &ModelStore,
+) {
+    let retry = RetryPolicy::new([SECOND * 30]).unwrap().blocking_dead_letters();
+    let subscription = subscription().failures_in_database().with_retry(retry);
+    let broker = broker_with(&subscription, &[]).await;
+    let publisher = broker.publisher().await.unwrap();
+    // Early events are stored under their aggregate, but these run in two lanes.
+    for sequence in 2..22 {
+        let mut event = Message::new("").with_id(sequence.to_string()).with_key(sequence.to_string());
+        event.aggregate_id = Some("order".to_owned());
+        event.headers.set(header::SEQUENCE, sequence.to_string());
+        publisher
+            .publish(Outgoing::new(Destination::new("").with_routing_key("orders"), event))
+            .await
+            .unwrap();
+    }
+    // Varying latencies keep the lanes out of step.
+    let statements = AtomicU32::new(0);
+    database.set_interceptor(move |_| {
+        let millis = statements.fetch_add(7, Ordering::Relaxed) % 23;
+        Reply { latency: SECOND * millis / 1000, loss: None }
+    });
+    let attempts = Arc::new(Mutex::new(Vec::new()));
+    let reported = Arc::clone(&attempts);
+    let handler = handler_fn(|_: &mut Connection, _| Box::pin(async { Ok(Handled::Applied) }));
+    let consumer = Consumer::new(store.clone(), sequenced(store.clone(), &subscription.consumer, handler))
+        .lanes(2)
+        .on_dead_letter(move |dead| reported.lock().unwrap().push(dead.attempts));
+    let _running = consumer.start(broker, subscription).await.unwrap();
+    sleep(SECOND * 600).await;
+    assert_eq!(*attempts.lock().unwrap(), [2; 20]);
+}
+
+async fn crashed_message_does_not_run_again_if_its_acknowledgement_is_lost(
+    database: &Database,
+    store: &ModelStore,
+) {
+    let partitioned = Distribution::Partitioned(1);
+    let broker: Arc<dyn Broker> = Arc::new(MemoryBroker::with_distribution(crate::settings(), partitioned));
+    let subscription = subscription().with_retry(RetryPolicy::new([SECOND * 300]).unwrap().blocking_keys());
+    broker.declare(&subscription).await.unwrap();
+    publish(&*broker, &["held", "crashes"]).await;
+    let mut source = broker.source(&subscription).await.unwrap();
+    drop(source.recv(2).await.unwrap());
+    source.close().await.unwrap();
+    let mut session = store.open().await.unwrap();
+    for _ in 0..subscription.retry.starts() {
+        session.record_start(&subscription.consumer, &MessageId::new("crashes").unwrap()).await.unwrap();
+    }
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    // The retry of the first message keeps the partition's position from passing the second.
+    for _ in 0..2 {
+        let calls = Arc::clone(&calls);
+        let handler = handler_fn(move |_: &mut AnySession, message| {
+            calls.lock().unwrap().push(id_of(message));
+            Box::pin(async { Err(Failure::transient("503").retry_after(SECOND * 300)) })
+        });
+        let consumer =
+            Consumer::new(AnyStore::full(database.connect(4)), handler).key_from(|it| Some(id_of(it)));
+        let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
+        sleep(SECOND * 10).await;
+        running.until(async {}).await.unwrap();
+    }
+    assert_eq!(*calls.lock().unwrap(), ["held", "held"]);
 }

@@ -20,6 +20,7 @@ macro_rules! trials {
 
 mod consumer;
 mod interruptions;
+mod outages;
 mod scheduling;
 mod server;
 
@@ -62,6 +63,7 @@ fn main() -> ExitCode {
     let groups = [
         ("consumer", consumer::trials()),
         ("interruptions", interruptions::trials()),
+        ("outages", outages::trials()),
         ("scheduling", scheduling::trials()),
         ("server", server::trials()),
         ("store", suites::store(&store)),

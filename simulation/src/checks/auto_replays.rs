@@ -9,7 +9,7 @@ use super::view::{Entry, MessageView, View};
 use super::{DATABASE_FAULTS, RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::scenario::faults::Fault;
-use crate::scenario::settings::{Blocking, RETENTION, Storage};
+use crate::scenario::settings::{Blocking, RETENTION, Settings, Storage};
 use crate::scenario::traffic::Behaviour;
 
 /// A trigger is noticed within seconds, but its row may then wait for slow calls.
@@ -29,9 +29,7 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 instance.settings.has_route
             } else {
                 // Another copy of the message can have run or been replayed since its row was stored.
-                let since_stored = message.steps.after(|step| matches!(step, Step::Stored(_)));
-                since_stored.iter().any(|it| it.step == Step::Provisional)
-                    && has_traffic_since(view, *number, failure.at)
+                message.has_since_stored(Step::Provisional) && has_traffic_since(view, *number, failure.at)
             };
             Rule::AutoReplays.require(has_trigger, "it ran again without a reason")?;
             Rule::AutoReplays.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
@@ -67,6 +65,8 @@ pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
         triggered_at(view, *number).is_some_and(|at| {
             overdue.contains(&at)
                 && !view.had(&OBSTACLES, at.saturating_sub(RECOVERY_TIME))
+                // A stalled completion may occupy the only lane.
+                && !view.instances_since(at).any(|it| it.reported_since("lease completion", at))
                 && may_run(view, *number)
                 && !may_wait_for_its_key(view, *number)
         })
@@ -91,17 +91,18 @@ fn lacked_route(view: &View<'_>, failure: &Entry) -> bool {
 }
 
 fn has_traffic_since(view: &View<'_>, number: usize, at: Duration) -> bool {
-    let has_same_key = |other: &usize| {
-        *other != number && view.key(*other).is_some() && view.key(*other) == view.key(number)
-    };
+    let has_key = |other: &usize| view.key(*other).is_some() && view.key(*other) == view.key(number);
+    let has_same_key = |other: &usize| *other != number && has_key(other);
     // A delayed statement records a success as later than it was, and a duplicate of the key is not known to be one before it runs.
     !view.successes.since(at).is_empty()
         || view.had(&DATABASE_FAULTS, at)
         || view.unfinished_rows.iter().any(has_same_key)
         || view.instances_since(at).any(|it| {
-            it.steps.since(at).iter().any(|entry| {
-                matches!(entry.step, Step::Delivered { .. }) && view.key(entry.number) == view.key(number)
-            })
+            // An earlier delivery may only now have reached a lane.
+            it.deliveries.iter().any(has_key)
+                || it.steps.since(at).iter().any(|entry| {
+                    matches!(entry.step, Step::Delivered { .. }) && view.key(entry.number) == view.key(number)
+                })
         })
 }
 
@@ -131,15 +132,13 @@ fn has_other_of_key(view: &View<'_>, number: usize, since: Duration) -> bool {
 }
 
 fn has_constant_settings(view: &View<'_>, message: &MessageView) -> bool {
-    let settings = view.instances_since(message.published_at()).map(|it| it.settings);
-    let relevant = Vec::from_iter(settings.map(|it| (it.blocking, it.storage, it.has_breaker)));
-    relevant.windows(2).all(|pair| pair[0] == pair[1])
+    is_constant(view, message, |it| (it.blocking, it.storage, it.has_breaker))
 }
 
-fn has_constant_key(view: &View<'_>, message: &MessageView) -> bool {
-    let instances = view.instances_since(message.published_at());
-    let derives_key = Vec::from_iter(instances.map(|it| it.settings.derives_key));
-    derives_key.windows(2).all(|pair| pair[0] == pair[1])
+/// Whether all instances since the message was published agree on these settings.
+fn is_constant<T: PartialEq>(view: &View<'_>, message: &MessageView, select: impl Fn(Settings) -> T) -> bool {
+    let values = Vec::from_iter(view.instances_since(message.published_at()).map(|it| select(it.settings)));
+    values.windows(2).all(|pair| pair[0] == pair[1])
 }
 
 /// When its reason to run again arose.
@@ -188,7 +187,7 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
         && !view.scenario.settings.is_sequenced
         && !message.steps.has(|step| step == Step::CallEnded(CallEnd::NamedDelay))
         && has_constant_settings(view, message)
-        && has_constant_key(view, message)
+        && is_constant(view, message, |it| it.derives_key)
 }
 
 /// Whether the inbox may have pruned the record of a copy that was handled after this time.

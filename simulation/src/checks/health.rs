@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use super::quiet::{THRESHOLD, is_quiet};
+use super::quiet::is_quiet;
 use super::view::{Entry, InstanceView, View};
-use super::{RECOVERY_TIME, Rule, TICK, Violation};
+use super::{DEADLINE, RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::traffic::Behaviour;
 
 /// The pool waits this long for a connection before a call fails.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// After one of these, the circuit breaker needs new failures before it reports an outage again.
 const STOPS_PROBES: [Fault; 6] = [
@@ -103,18 +102,13 @@ fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
     calls.map(|call| call.at).fold(success.at, Duration::min)
 }
 
-/// Whether it has had enough failures in a row to open its circuit breaker. A few slow messages can take minutes for that,
-/// and can move to another instance.
-fn has_reached_threshold(view: &View<'_>, instance: &InstanceView) -> bool {
-    let interruptions = view.faults_since(&STOPS_PROBES, Duration::ZERO).filter_map(|fault| fault.ended);
-    let outage = view.faults_since(&[Fault::DependencyOutage], view.now).map(|fault| fault.began);
-    let others = view.instances_since(view.now).filter(|it| it.number != instance.number);
-    let moves =
-        others.filter_map(|it| it.steps.last(|step| matches!(step, Step::Called(_)))).map(|call| call.at);
-    let counted = instance.steps.last(|step| matches!(step, Step::AttemptSpent(_))).map(|it| it.at);
-    let from = interruptions.chain(outage).chain(moves).chain(counted).max().unwrap_or_default();
-    let steps = instance.steps.since(from).iter().take_while(|it| it.at < view.ago(TICK));
-    steps.filter(|it| it.step == Step::CallEnded(CallEnd::DependencyUnavailable)).count() >= THRESHOLD
+/// Whether an earlier message of its key keeps retrying the completion of its lease. It cannot fail again meanwhile.
+fn waits_for_completion(view: &View<'_>, number: usize) -> bool {
+    view.predecessors(number).any(|earlier| {
+        let message = &view.messages[earlier];
+        let recent = message.steps.since(view.ago(DEADLINE));
+        message.last_grant().is_some() && recent.iter().any(|it| it.step == Step::WriteFailed)
+    })
 }
 
 /// Returns the part that should be reported.
@@ -153,6 +147,7 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     // A message that is known to be bad waits for its retry delay, and shows nothing meanwhile.
     let is_failure = |step, number: usize| {
         step == Step::CallEnded(CallEnd::DependencyUnavailable)
+            && !waits_for_completion(view, number)
             && view.messages[number]
                 .last_attempt()
                 .is_none_or(|(_, at)| began(Fault::DependencyOutage) > Some(at))
@@ -171,7 +166,6 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
         Some("handler")
     } else if instance.settings.has_breaker
         && !is_quiet(view)
-        && (!view.scenario.is_quiet || has_reached_threshold(view, instance))
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))

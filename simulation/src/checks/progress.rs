@@ -102,8 +102,8 @@ impl Progress {
         }
         // A provisional dead letter blocks as a retry does, even if it may not run again by itself. `AutoReplays` checks the reason.
         let needs_operator = |number: &&usize| {
-            let since_stored = view.messages[**number].steps.after(|step| matches!(step, Step::Stored(_)));
-            [Step::Provisional, Step::Kept].iter().all(|step| since_stored.iter().any(|it| it.step == *step))
+            let message = &view.messages[**number];
+            message.has_since_stored(Step::Provisional) && message.has_since_stored(Step::Kept)
         };
         keys.extend(view.dead_rows.iter().filter(needs_operator).filter_map(|number| view.key(*number)));
         view.pending.iter().copied().filter(move |number| {

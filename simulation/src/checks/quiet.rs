@@ -8,7 +8,7 @@ use super::view::{InstanceView, View};
 use crate::history::Step;
 use crate::scenario::settings::Storage;
 
-pub(super) const THRESHOLD: usize = 5;
+const THRESHOLD: usize = 5;
 
 /// How long an instance may take to learn of another one's provisional dead letter.
 const REVIEW_TIME: Duration = Duration::from_secs(15);
@@ -25,7 +25,9 @@ pub(super) fn was_quiet(view: &View<'_>, instance: &InstanceView, at: Duration) 
         };
         view.messages[number].steps.last(changes).map_or(view.now, |it| it.at)
     };
-    let rows = Vec::from_iter(view.unfinished_rows.iter().filter(|number| changed_at(**number) < at));
+    // The row of an applied message may belong to the consumer's former name.
+    let is_unfinished = |number: &&usize| !view.messages[**number].is_applied && changed_at(**number) < at;
+    let rows = Vec::from_iter(view.unfinished_rows.iter().filter(is_unfinished));
     let dead = provisional_dead_letters(view).filter(|number| changed_at(*number) + REVIEW_TIME < at);
     let is_new = |number: &usize| view.pending.contains(number) && view.messages[*number].row.is_none();
     can_be_quiet(instance)

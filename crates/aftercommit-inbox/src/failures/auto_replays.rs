@@ -11,9 +11,10 @@ use aftercommit_core::{Fault, StoreError, inert};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::poller::MAX_LEASE;
 use super::{
     AutoReplayStore, FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State,
-    StoredFailures, Trigger,
+    StoredFailures, Trigger, Unfinished,
 };
 use crate::control::ConsumerControl;
 use crate::panic::lock;
@@ -104,20 +105,30 @@ impl AutoReplays {
         threshold: usize,
         own_success: Option<Instant>,
     ) -> Result<bool, StoreError> {
-        let unfinished = self.store()?.unfinished(&self.scope, threshold).await?;
+        let Some(unfinished) = self.few_failing(threshold).await? else { return Ok(false) };
         let read_at = Instant::now();
-        let mut failing = BTreeSet::from_iter(unfinished.iter().map(|it| it.id));
-        let provisional = lock(&self.provisional).clone();
-        failing.extend(provisional.iter().filter(|(_, (_, state))| *state == State::Dead).map(|(id, _)| id));
-        let has_other_work = unfinished.iter().any(|it| it.state != State::Retrying);
-        if has_other_work || failing.len() >= threshold {
-            return Ok(false);
-        }
         let Some(failed_ago) = unfinished.iter().find(|it| it.id == row).and_then(|it| it.failed_ago) else {
             return Ok(false);
         };
         let success = self.last_success(own_success).await;
         Ok(success.is_none_or(|began| began + failed_ago < read_at))
+    }
+
+    /// Whether the source is not quiet, and some instance runs one of its rows or is about to.
+    pub(crate) async fn is_retrying(&self, threshold: usize) -> Result<bool, StoreError> {
+        // A leased key is due when its lease ends.
+        let is_due = self.store.pending(&self.scope).await?.next_due.is_some_and(|due| due <= MAX_LEASE);
+        Ok(is_due && self.few_failing(threshold).await?.is_none())
+    }
+
+    /// Returns the unfinished rows, if all of them are failing, and fewer than `threshold` messages are.
+    async fn few_failing(&self, threshold: usize) -> Result<Option<Vec<Unfinished>>, StoreError> {
+        let unfinished = self.store()?.unfinished(&self.scope, threshold).await?;
+        let mut failing = BTreeSet::from_iter(unfinished.iter().map(|it| it.id));
+        let provisional = lock(&self.provisional).clone();
+        failing.extend(provisional.iter().filter(|(_, (_, state))| *state == State::Dead).map(|(id, _)| id));
+        let has_other_work = unfinished.iter().any(|it| it.state != State::Retrying);
+        Ok((!has_other_work && failing.len() < threshold).then_some(unfinished))
     }
 
     /// Records what a lane has just committed.
@@ -196,7 +207,7 @@ impl AutoReplays {
             return Ok(rows);
         }
         // Those dead letters then have an objection.
-        self.store()?.keep_changed_keys(&self.scope, &rows).await?;
+        let changed = self.store()?.keep_changed_keys(&self.scope, &rows).await?;
         let objections = self.admin.objections(dead).await?;
         let mut kept = Vec::new();
         rows.retain(|row| {
@@ -208,8 +219,9 @@ impl AutoReplays {
             kept.extend(is_kept.then_some(row.id));
             !is_kept
         });
-        if !kept.is_empty() {
-            self.store()?.remove_triggers(&kept).await?;
+        let with_trigger = Vec::from_iter(kept.iter().copied().filter(|id| !changed.contains(id)));
+        if !with_trigger.is_empty() {
+            self.store()?.remove_triggers(&with_trigger).await?;
         }
         self.report_kept(&kept);
         Ok(rows)

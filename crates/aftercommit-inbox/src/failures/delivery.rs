@@ -34,17 +34,25 @@ pub(super) struct Finished {
 pub(super) struct KeyLease {
     key: LeasedKey,
     is_abandoned: AtomicBool,
+    /// Whether another instance has taken it over.
+    is_lost: AtomicBool,
     loaded: Arc<Loaded>,
 }
 
 impl KeyLease {
     pub(super) fn new(key: LeasedKey, loaded: Arc<Loaded>) -> Arc<Self> {
-        Arc::new(Self { key, is_abandoned: AtomicBool::new(false), loaded })
+        Arc::new(Self { key, is_abandoned: AtomicBool::new(false), is_lost: AtomicBool::new(false), loaded })
     }
 
     /// Marks its remaining deliveries as lost. Their rows are loaded again when it is their turn.
-    pub(super) fn abandon(&self) {
+    fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
+    }
+
+    /// The same after a takeover by another instance.
+    pub(super) fn lose(&self) {
+        self.is_lost.store(true, Ordering::Release);
+        self.abandon();
     }
 
     pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
@@ -105,6 +113,11 @@ impl StoredRow {
     /// Has the row deleted with the release of its key. A duplicate commits no transaction that could delete it.
     pub(crate) fn mark_handled(&self) {
         lock(&self.lease.loaded.finished).handled.push(self.id);
+    }
+
+    /// Whether this instance still has its key's lease, as far as it knows.
+    pub(crate) fn is_leased(&self) -> bool {
+        !self.lease.is_lost.load(Ordering::Acquire)
     }
 
     pub(crate) fn abandon_key(&self) {

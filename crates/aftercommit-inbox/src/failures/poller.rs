@@ -289,11 +289,7 @@ impl Poller {
         if let Some(last) = leased.keys.last() {
             self.request.last_partition = last.partition;
         }
-        leased
-            .lost
-            .iter()
-            .filter_map(|key| self.leases.get(key)?.upgrade())
-            .for_each(|lease| lease.abandon());
+        leased.lost.iter().filter_map(|key| self.leases.get(key)?.upgrade()).for_each(|lease| lease.lose());
         self.deliver(leased).await
     }
 

@@ -58,14 +58,32 @@ pub struct PendingReplay {
     pub(crate) follows_success: bool,
     /// Whether a message of its key waits.
     pub has_waiting: bool,
-    /// Changes when it fails again, or when another message of its key arrives or ends.
-    pub stamp: Vec<Option<i64>>,
+    /// Whether it has an ordering key that was derived by another [rule](Scope::key_rule) than the scope's.
+    pub has_other_rule: bool,
+    /// What it was when it was read.
+    pub stamp: Stamp,
+}
+
+/// The part of a row that changes when it fails again, or when another message of its key arrives or ends. Only its store reads it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stamp {
+    /// The time of its last failure, in the store's unit.
+    pub failed_at: Option<i64>,
+    /// The stored form of its trigger.
+    pub mark: Option<i64>,
+    /// Whether it is a dead letter.
+    pub is_dead: bool,
+    /// The dead letter of its key that has no successor yet.
+    pub awaits_successor: Option<i64>,
+    /// The first unfinished row of its key.
+    pub first_unfinished: Option<i64>,
 }
 
 impl PendingReplay {
     /// Creates an entry without the optional fields.
     #[must_use]
-    pub const fn new(id: i64, key_id: KeyId, state: State) -> Self {
+    pub fn new(id: i64, key_id: KeyId, state: State) -> Self {
         Self {
             id,
             key_id,
@@ -76,7 +94,8 @@ impl PendingReplay {
             repeats_attempt: false,
             follows_success: false,
             has_waiting: false,
-            stamp: Vec::new(),
+            has_other_rule: false,
+            stamp: Stamp::default(),
         }
     }
 }

@@ -99,14 +99,18 @@ impl<S: InboxStore> Connection<S> {
 
     /// Passes the session on to other lanes.
     pub(super) async fn release(&mut self) {
-        self.undo_claim_ahead().await;
-        self.sessions.put(self.session.take(), self.context.settings.keeps_idle_sessions);
+        self.put_session(self.context.settings.keeps_idle_sessions).await;
     }
 
     /// The same before a call that needs the pool, such as a lease handler's: a connection that the lane has opened returns to it.
     pub(super) async fn release_for_call(&mut self) {
+        self.put_session(false).await;
+    }
+
+    /// The session's next user expects no open transaction.
+    async fn put_session(&mut self, keeps_idle: bool) {
         self.undo_claim_ahead().await;
-        self.sessions.put(self.session.take(), false);
+        self.sessions.put(self.session.take(), keeps_idle);
     }
 
     /// Lets the subscription receive again, because only the lane's next call can show whether the database is still unavailable.

@@ -119,12 +119,7 @@ impl Context {
                 && !self.blocks_key(job)
                 && (job.recorded_error().is_some() || !self.policy.has_tiers)
         };
-        let surplus = self.dispatch.update(|scheduler, now| {
-            if scheduler.is_breaker_open() {
-                self.breaker_result.notify_one();
-            }
-            scheduler.admit(lane, jobs, may_leave, now)
-        });
+        let surplus = self.dispatch.update(|scheduler, now| scheduler.admit(lane, jobs, may_leave, now));
         waiting.extend(surplus.into_iter().map(|job| (Reason::Surplus, job)));
         waiting
     }

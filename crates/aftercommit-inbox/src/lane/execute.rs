@@ -46,6 +46,11 @@ impl<S: InboxStore> Lane<S> {
             if group.jobs.is_empty() {
                 continue;
             }
+            // A success shows only what worked when its call began. A lease handler, or an unanswered commit, had its call earlier.
+            if !self.mode.is_leased() && !group.unknown {
+                let admissions = group.jobs.iter_mut().filter_map(|job| job.admission.as_mut());
+                admissions.for_each(|admission| admission.at = Instant::now());
+            }
             let Some((ended, took)) = self.transact(handler, &group.jobs).await else {
                 plan.rerun(group);
                 continue;
@@ -79,7 +84,8 @@ impl<S: InboxStore> Lane<S> {
                     // Where the job is unknown, only the last one's result shows that none of them fails any more.
                     let job = job.and_then(|index| group.jobs.get(index)).or(group.jobs.last());
                     reported_by = job.map(|job| job.id.clone());
-                    self.wait_for_infrastructure(&group.jobs, &failed).await;
+                    let backoff = self.pause_for_infrastructure(&failed);
+                    self.back_off(&group.jobs, backoff).await;
                     plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
                 }
                 TransactionEnd::Unavailable { explicit, error } => {

@@ -27,18 +27,29 @@ use crate::store::{ClaimHeld, InboxStore, Session as _, is_caused_by};
 /// the lease expires.
 const MIN_RECHECK: Duration = Duration::from_millis(200);
 const MAX_RECHECK: Duration = Duration::from_secs(1);
+/// How long after an infrastructure failure its lane keeps such a message, and so keeps consumption paused.
+const MAX_OUTAGE_RECHECK: Duration = Duration::from_secs(15);
 const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
 
 impl<S: InboxStore> Lane<S> {
     pub(super) async fn process_leased(&mut self, leasing: &Leasing<S>, jobs: Vec<Job>) {
         let mut jobs = jobs.into_iter();
+        let mut waits_until = Instant::now();
         while let Some(mut job) = self.rerun.take().or_else(|| jobs.next()) {
             // After a panic the message takes its lease, and decoding it then reports that.
             let is_ignored = catch(|| leasing.handler.ignores(&job.message)).unwrap_or(false);
             // A handler that became a lease handler during a rebuild must not repeat old effects.
             job.is_ignored = is_ignored || job.is_rebuilt;
             match self.acquire(leasing, &job).await {
-                Ok(()) => self.process_jobs(vec![job]).await,
+                Ok(()) => {
+                    self.process_jobs(vec![job]).await;
+                    waits_until = Instant::now() + MAX_OUTAGE_RECHECK;
+                }
+                // Another instance has a copy, which says nothing about the outage that this one has reported.
+                Err(Verdict::InFlight(delay)) if self.outage.is_some() && Instant::now() < waits_until => {
+                    self.back_off(std::slice::from_ref(&job), delay).await;
+                    self.rerun = Some(job);
+                }
                 Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
             }
             self.release_lease().await;
@@ -202,8 +213,10 @@ impl<S: InboxStore> Lane<S> {
         };
         let verdict = match failed.class {
             FailureClass::Infrastructure => {
+                // The release may have to wait for the database.
+                let backoff = self.pause_for_infrastructure(&failed);
                 self.release_lease().await;
-                self.wait_for_infrastructure(std::slice::from_ref(&job), &failed).await;
+                self.back_off(std::slice::from_ref(&job), backoff).await;
                 self.rerun = Some(job);
                 return;
             }

@@ -1,11 +1,13 @@
 //! Acts on verdicts: acknowledges a job, or records its failure and moves it into the state that [`decide`](crate::decide) chooses.
 
+use aftercommit_core::Delivery;
+
 use super::Lane;
 use super::job::{Failed, Job, Verdict, unrecorded};
 use super::transaction::{Recorded, find_record};
 use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
-use crate::failures::stored_rows;
+use crate::failures::{StoredRow, stored_rows};
 use crate::metrics::outcome::Outcome;
 use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
 
@@ -68,8 +70,16 @@ impl<S: InboxStore> Lane<S> {
 
     /// Moves a job that was not applied into its next state.
     pub(super) async fn move_on(&mut self, mut job: Job, reason: Reason) {
+        // After a change of the ordering key, another lane can abandon the key of a running row. Unless that row records its attempt, it
+        // runs again without a delay.
+        let has_spent_attempt = matches!(reason, Reason::Attempt(..));
+        let is_lost = |delivery: &mut Delivery| {
+            let records_attempt =
+                has_spent_attempt && StoredRow::of(delivery).is_some_and(StoredRow::is_leased);
+            delivery.is_lost() && !records_attempt
+        };
         // The broker redelivers lost deliveries by itself, and their outcome is counted then.
-        self.context.metrics.lost(job.deliveries.extract_if(.., |delivery| delivery.is_lost()).count());
+        self.context.metrics.lost(job.deliveries.extract_if(.., is_lost).count());
         if job.deliveries.is_empty() {
             return;
         }

@@ -26,8 +26,21 @@ pub(super) async fn share(context: Arc<Context>, mut store: Option<Arc<dyn Consu
             tracing::warn!(%consumer, error = %inert(chain(&error)), "the circuit breaker sees only this instance's successes until it restarts");
             store = None;
         }
+        if is_failing && is_retrying(&context).await {
+            dispatch.update(Scheduler::record_retrying);
+        }
         stop.run_until_cancelled(sleep(SHARE_INTERVAL)).await;
     }
+}
+
+/// Whether stored messages are still failing, although another instance may be the one that runs them now.
+async fn is_retrying(context: &Context) -> bool {
+    let storage = context.storage.as_deref().filter(|storage| storage.stores_failures);
+    let Some(auto_replays) = storage.and_then(|storage| storage.auto_replays.as_deref()) else {
+        return false;
+    };
+    // An unavailable database is no sign that the outage has ended.
+    auto_replays.is_retrying(context.settings.breaker.threshold as usize).await.unwrap_or(true)
 }
 
 async fn exchange(

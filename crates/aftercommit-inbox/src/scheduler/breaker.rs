@@ -36,7 +36,7 @@ const NEW_MESSAGE_INTERVAL: Duration = Duration::from_millis(100);
 const SURPLUS_INTERVAL: Duration = Duration::from_millis(20);
 /// How long messages fail before health reports it. Another instance's success becomes known within this time.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
-/// After this long without a failure, the failing messages have been removed or have moved to other instances.
+/// After this long without a failure, the failing messages have been removed, or the broker has moved them to other instances.
 const IDLE_AFTER: Duration = Duration::from_secs(20);
 /// A message that is forgotten only has one more uncounted failure.
 const MAX_REMEMBERED: usize = 1 << 16;
@@ -97,6 +97,8 @@ pub(crate) struct Breaker {
     /// The uncounted failures since the last success, and how many of them were a message's first.
     failures: u32,
     new_failures: u32,
+    /// Whether one message has failed for as long as the threshold's failures may take. Slow calls would otherwise delay the report.
+    has_lasting_failure: bool,
     failing: Option<Failing>,
     last_error: String,
     probe: Option<DeliveryId>,
@@ -141,6 +143,7 @@ impl Breaker {
             failed_at: BTreeMap::new(),
             failures: 0,
             new_failures: 0,
+            has_lasting_failure: false,
             failing: None,
             last_error: String::new(),
             probe: None,
@@ -152,7 +155,7 @@ impl Breaker {
     }
 
     pub(super) const fn is_open(&self) -> bool {
-        self.failures >= self.settings.threshold
+        self.failures >= self.settings.threshold || self.has_lasting_failure
     }
 
     /// No batch starts before this time.
@@ -198,17 +201,16 @@ impl Breaker {
     }
 
     /// Whether a job runs although the breaker is open: it has not failed yet, or is the probe.
-    pub(super) fn may_run(&mut self, job: &Job, now: Instant) -> bool {
-        if !self.failed_at.contains_key(&hash(job.counter_key())) {
-            return true;
+    pub(super) fn may_run(&mut self, job: &Job) -> bool {
+        !self.failed_at.contains_key(&hash(job.counter_key()))
+            || self.probe.take_if(|probe| job.deliveries.iter().any(|it| it.id() == *probe)).is_some()
+    }
+
+    /// Records that the source's failing messages are still being retried, on any instance.
+    pub(super) const fn record_retrying(&mut self, now: Instant) {
+        if let Some(failing) = &mut self.failing {
+            failing.last_at = now;
         }
-        let is_probe =
-            self.probe.take_if(|probe| job.deliveries.iter().any(|it| it.id() == *probe)).is_some();
-        if is_probe {
-            // Its message may have come from another instance, which is ready again before a slow call has failed here.
-            self.failing.get_or_insert(Failing { since: now, last_at: now });
-        }
-        is_probe
     }
 
     pub(super) fn record_surplus(&mut self, now: Instant) {
@@ -236,6 +238,7 @@ impl Breaker {
     fn close(&mut self, now: Instant) {
         if self.failures > 0 {
             (self.failures, self.new_failures, self.failing, self.next_start) = (0, 0, None, now);
+            self.has_lasting_failure = false;
             self.check(false, now);
         }
     }
@@ -252,7 +255,11 @@ impl Breaker {
             return true;
         }
         self.failures = self.failures.saturating_add(1);
-        if !self.failed_at.contains_key(&hash(id)) {
+        let since = self.failing.as_ref().map_or(now, |it| it.since);
+        if let Some(failed_at) = self.failed_at.get(&hash(id)) {
+            self.has_lasting_failure |=
+                now - since.max(*failed_at) >= MAX_PROBE_DELAY * self.settings.threshold;
+        } else {
             self.remember(hash(id), now);
             self.new_failures = self.new_failures.saturating_add(1);
             if self.new_failures > MAX_UNPACED && self.is_open() {
@@ -261,7 +268,6 @@ impl Breaker {
         }
         self.last_error =
             format!("message {}: {}", readable(id.as_str(), MAX_FIELD), readable(error, MAX_ERROR));
-        let since = self.failing.as_ref().map_or(now, |it| it.since);
         self.failing = Some(Failing { since, last_at: now });
         self.check(false, now);
         // A policy without retries asks for no second call, so only an open breaker overrides it.

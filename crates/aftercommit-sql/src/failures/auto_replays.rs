@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, State, Trigger, Unfinished,
+    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
 };
 use async_trait::async_trait;
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
 use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
-use super::{FailureTables, changed_keys, duration, leasing, placeholders, successors};
+use super::{FailureTables, blocking_rows, changed_keys, duration, leasing, placeholders, successors};
 use crate::executor::{Dialect, Durability, Executor, Row, list};
 
 const SEARCHING: &str = "looking for stored messages that can run again";
@@ -76,10 +76,11 @@ impl AutoReplayStore for FailureTables {
             "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
         };
         let sql = format!(
-            "SELECT id, key_id, state, {}, {has_waiting}, size, {}, {} FROM {{failures}} AS f \
+            "SELECT id, key_id, state, {}, {has_waiting}, size, {}, message_key IS NOT NULL AND {}, {} FROM {{failures}} AS f \
              WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY f.id LIMIT {limit}",
             failed_ago(dialect),
             dialect.clock.micros_between("stored_at", dialect.clock.now),
+            blocking_rows::has_other_rule(scope),
             stamp(dialect),
             in_scope(dialect, scope),
             conditions.join(" OR "),
@@ -91,7 +92,8 @@ impl AutoReplayStore for FailureTables {
             it.has_waiting = row.is_true(4);
             it.size = row.count(5).try_into().unwrap_or(usize::MAX);
             it.stored_ago = duration(row.int(6)?);
-            it.stamp = read_stamp(row, 7);
+            it.has_other_rule = row.is_true(7);
+            it.stamp = read_stamp(row, 8);
             Some(it)
         };
         Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
@@ -190,8 +192,14 @@ fn stamp(dialect: &Dialect) -> String {
     )
 }
 
-fn read_stamp(row: &Row, first_column: usize) -> Vec<Option<i64>> {
-    (first_column..first_column + 5).map(|column| row.int(column)).collect()
+fn read_stamp(row: &Row, first_column: usize) -> Stamp {
+    let mut stamp = Stamp::default();
+    stamp.failed_at = row.int(first_column);
+    stamp.mark = row.int(first_column + 1);
+    stamp.is_dead = row.int(first_column + 2) == Some(1);
+    stamp.awaits_successor = row.int(first_column + 3);
+    stamp.first_unfinished = row.int(first_column + 4);
+    stamp
 }
 
 /// Returns the rows that it has changed, and leaves their keys locked.
@@ -224,9 +232,8 @@ async fn make_due<'a>(
     for row in rows.iter().filter(|row| free.contains(&row.key_id)) {
         let is_unchanged = |it: &&Row| it.int(0) == Some(row.id) && read_stamp(it, 3) == row.stamp;
         let Some(current) = current.iter().find(is_unchanged) else { continue };
-        let [_, Some(mark), _, _, first] = row.stamp[..] else { continue };
-        let Some(next) = marks::replay(row, mark, current.small_count(2), first) else { continue };
-        sql.push(update_row(dialect, row.id, mark, next));
+        let Some(next) = marks::replay(row, current.small_count(2)) else { continue };
+        sql.push(update_row(dialect, row, next));
         sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, next.1)));
         changed.push(row);
     }
@@ -236,9 +243,10 @@ async fn make_due<'a>(
     Ok(changed)
 }
 
-fn update_row(dialect: &Dialect, id: i64, mark: i64, (state, attempts): (State, u32)) -> String {
+fn update_row(dialect: &Dialect, row: &PendingReplay, (state, attempts): (State, u32)) -> String {
+    let id = row.id;
     let mut item = HistoryItem::action(REPLAYED);
-    item.reason = Some(marks::reason(mark).to_owned());
+    item.reason = Some(marks::reason(row).to_owned());
     // Where keys do not block, the due times order a key's rows, and only its first ones are leased with this change.
     let due = if state == State::Waiting { "stored_at" } else { dialect.clock.now };
     format!(

@@ -17,7 +17,7 @@ const CALL: &str = "checking the keys of stored messages";
 /// The query of [`BlockingRows::list`]. It is one statement, so that it cannot miss a row whose state changes.
 pub(super) fn listing(dialect: &Dialect, scope: &Scope, Page { ids, limit }: &Page) -> String {
     let [consumer, source] = [scope.consumer.as_str(), &scope.source].map(dialect.text);
-    let (rule, at) = (scope.key_rule.as_ref().map_or(0, |rule| rule.id()), BEFORE_RULE.len() + 1);
+    let has_other_rule = has_other_rule(scope);
     let in_order = if dialect.is_mysql {
         format!("consumer_name = {consumer} ORDER BY /*!80000 consumer_name DESC, state DESC, */")
     } else {
@@ -26,7 +26,7 @@ pub(super) fn listing(dialect: &Dialect, scope: &Scope, Page { ids, limit }: &Pa
     };
     let queries = blocking_states(scope).iter().map(|state| {
         format!(
-            "SELECT * FROM (SELECT id, CASE WHEN source = {source} AND substr(envelope, {at}, 16) <> '{rule:016x}' THEN size END AS unread \
+            "SELECT * FROM (SELECT id, CASE WHEN source = {source} AND {has_other_rule} THEN size END AS unread \
              FROM {{failures}} {} WHERE state = '{}' AND id >= {} AND id < {} AND {in_order} id DESC LIMIT {limit}) AS f",
             dialect.using("by_consumer"),
             state.as_str(),
@@ -35,6 +35,12 @@ pub(super) fn listing(dialect: &Dialect, scope: &Scope, Page { ids, limit }: &Pa
         )
     });
     Vec::from_iter(queries).join(" UNION ALL ")
+}
+
+/// The condition that a row was not stored under the scope's key rule.
+pub(super) fn has_other_rule(scope: &Scope) -> String {
+    let rule = scope.key_rule.as_ref().map_or(0, |rule| rule.id());
+    format!("substr(envelope, {}, 16) <> '{rule:016x}'", BEFORE_RULE.len() + 1)
 }
 
 /// Reads the rows of a [`listing`], and skips any that begin with a text.

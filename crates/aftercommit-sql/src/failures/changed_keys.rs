@@ -277,21 +277,12 @@ pub(super) async fn untracked<D: BlockingRows + ?Sized>(
     rows: &[PendingReplay],
 ) -> Result<Vec<i64>, StoreError> {
     let Some(rule) = scope.key_rule.as_deref() else { return Ok(Vec::new()) };
-    let rows = Vec::from_iter(rows.iter().filter(|row| marks::can_be_overtaken(scope, row)));
-    let is_of_other_rule = |row: &Loaded| {
-        let stored_rule = envelope::rule_and_partition(&row.envelope).map(|(rule, _)| rule);
-        row.ordering_key.is_some() && stored_rule != Some(rule.id())
-    };
+    let rows =
+        Vec::from_iter(rows.iter().filter(|row| row.has_other_rule && marks::can_be_overtaken(scope, row)));
     let mut changed = Vec::new();
     for batch in rows.chunks(rows_per_load(rows.iter().map(|row| row.size))) {
-        let mut loaded = db.load(&Vec::from_iter(batch.iter().map(|row| row.id)), false).await?;
-        loaded.retain(is_of_other_rule);
-        if loaded.is_empty() {
-            continue;
-        }
-        if rule.reads_bodies() {
-            loaded = db.load(&Vec::from_iter(loaded.iter().map(|row| row.id)), true).await?;
-        }
+        let ids = Vec::from_iter(batch.iter().map(|row| row.id));
+        let loaded = db.load(&ids, rule.reads_bodies()).await?;
         let derived = derive(scope, rule, loaded).await?;
         changed.extend(derived.iter().filter(|it| it.current_key != Some(it.stored_key)).map(|it| it.id));
     }

@@ -58,30 +58,26 @@ pub(crate) fn after(transition: &Transition) -> Option<i64> {
     gap.or_else(|| of(transition.trigger.as_ref()?, transition.state()))
 }
 
-/// The state and the attempts with which a row runs again, or `None` if it is not its turn. `first` is its key's first unfinished row.
-pub(crate) fn replay(
-    row: &PendingReplay,
-    mark: i64,
-    attempts: u32,
-    first: Option<i64>,
-) -> Option<(State, u32)> {
-    if mark > NO_VERSION {
+/// The state and the attempts with which a row runs again, or `None` if it is not its turn.
+pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<(State, u32)> {
+    if row.stamp.mark? > NO_VERSION {
         return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt.into())));
     }
     // It has not run yet, so the later rows of its key can be loaded with it.
-    first.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
+    row.stamp.first_unfinished.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
 }
 
 /// Whether a row is a dead letter that does not block its key, by itself or through a placeholder.
 pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
-    let is_provisional = matches!(row.stamp[..], [_, Some(PROVISIONAL_DEAD), ..]);
+    let is_provisional = row.stamp.mark == Some(PROVISIONAL_DEAD);
     let blocks = scope.dead_letters_block || scope.blocks_keys && is_provisional;
     row.state == State::Dead && !blocks
 }
 
-/// Why a row with this mark runs again, for its history.
-pub(crate) const fn reason(mark: i64) -> &'static str {
-    if mark <= NO_VERSION { "a deployment has its route" } else { "traffic has returned" }
+/// Why a row runs again, for its history.
+pub(crate) fn reason(row: &PendingReplay) -> &'static str {
+    let lacked_route = row.stamp.mark.is_some_and(|mark| mark <= NO_VERSION);
+    if lacked_route { "a deployment has its route" } else { "traffic has returned" }
 }
 
 #[cfg(test)]

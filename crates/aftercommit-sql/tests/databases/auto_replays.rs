@@ -241,7 +241,8 @@ async fn dead_letter_runs_before_its_backlog_after_blocking_is_turned_off<S: Sto
     it.send([refund("a", 1), order("a", 2), order("a", 3)]).await;
     it.expect(0, &[(State::Dead, 1), (State::Waiting, 2)]).await;
     // A backlog that is due would run at the start, and the dead letter would be kept as overtaken.
-    let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&it.subscription));
+    let store = database.store.failure_store().unwrap();
+    let scope = Scope::of(&it.subscription);
     let next_due = async || store.pending(&scope).await.unwrap().next_due;
     eventually(async || next_due().await.is_some_and(|due| due > Duration::from_mins(1)), true).await;
     stop(old).await;
@@ -256,7 +257,8 @@ async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(databas
     let change_key_a = |message: &Message| message.key.as_ref().filter(|key| *key == "a").map(|_| "changed");
     for is_rolled_back in [false, true] {
         let it = harness(database, retry().blocking_keys()).await;
-        let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&it.subscription));
+        let store = database.store.failure_store().unwrap();
+        let scope = Scope::of(&it.subscription);
         let first = deploy(&it, 1).await;
         it.send([refund("a", 1), refund("b", 1)]).await;
         it.expect(0, &[(State::Dead, 2)]).await;

@@ -54,16 +54,16 @@ fn single_message_opens_the_breaker_and_is_named() {
 }
 
 #[test]
-fn slow_probe_is_reported_after_its_message_has_returned_from_another_instance() {
-    let mut it = Fixture::new(RetryPolicy::default());
-    assert!((0..5).all(|id| !it.fail(id)));
-    it.now += IDLE_AFTER;
-    assert!(!it.breaker.check(true, it.now));
-    let job = it.start(0);
-    assert!(it.breaker.grant_probe(job.deliveries[0].id(), it.now) && it.breaker.may_run(&job, it.now));
-    assert!(it.breaker.check(false, it.now) && it.breaker.signal.is_up(), "a quick probe may succeed");
-    it.breaker.check(false, it.now + REPORT_AFTER);
-    assert!(it.breaker.signal.reason().unwrap().contains("message 4: 503"));
+fn slow_message_opens_the_breaker_when_quick_ones_would_have() {
+    for (call, is_open) in [(SECOND * 23, false), (SECOND * 24, true)] {
+        let mut it = Fixture::new(RetryPolicy::default());
+        it.fail(1);
+        it.now += call;
+        assert!(!it.fail(1));
+        assert_eq!(it.breaker.is_open(), is_open);
+        it.succeed();
+        assert!(!it.breaker.is_open());
+    }
 }
 
 #[test]
@@ -111,4 +111,13 @@ fn long_run_of_failures_is_paced_and_mostly_remembered() {
     assert_eq!((unpaced, it.breaker.failed_at.len()), (2000, MAX_REMEMBERED));
     it.succeed();
     assert!((0..100).filter(|id| it.start(*id).admission.unwrap().follows_success).count() > 90);
+}
+
+#[test]
+fn replayed_message_does_not_continue_its_old_failures() {
+    let mut it = Fixture::new(RetryPolicy::default());
+    it.fail(1);
+    it.now += SECOND * 3600;
+    it.breaker.check(true, it.now);
+    assert!(!it.fail(1) && !it.breaker.is_open());
 }
