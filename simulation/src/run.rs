@@ -28,8 +28,8 @@ use crate::scenario::settings::SOURCE;
 
 /// How long the operator tries to get every message applied. It exceeds the longest wait, that of an early event and its retries.
 const MAX_DRAIN: Duration = Duration::from_hours(2);
-/// After that, it continues while messages still finish within this time.
-const EXTRA_DRAIN: Duration = Duration::from_mins(2);
+/// After that, it continues while messages still finish within this time, in which every early event returns from the broker.
+const EXTRA_DRAIN: Duration = Duration::from_mins(10);
 /// The idle time at the end of a run, in which health has to recover without traffic.
 const IDLE: Duration = Duration::from_mins(2);
 
