@@ -167,6 +167,8 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     } else if instance.settings.has_breaker
         && !is_quiet(view)
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
+        // A full prefetch keeps a failed message at the broker.
+        && !instance.reported_since("prefetch", view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))
             .all(|it| it.not_ready_since.is_empty() && it.exit.is_none())

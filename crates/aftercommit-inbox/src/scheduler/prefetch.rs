@@ -8,6 +8,9 @@ use tokio::time::Instant;
 
 use super::holds::Holds;
 
+/// How long a released delivery is remembered after its delay. Its redelivery would otherwise be taken for that of another copy.
+const MAX_LATENESS: Duration = Duration::from_secs(10);
+
 pub(super) struct Prefetch {
     capabilities: Capabilities,
     /// Whether the source names the partitions of its deliveries.
@@ -35,7 +38,7 @@ impl Prefetch {
     pub(super) fn record_release(&mut self, delay: Duration, message: &Message, now: Instant) {
         // Delayed redeliveries that the broker holds occupy no slot.
         if matches!(self.capabilities.delay, Delay::Held { .. }) {
-            self.released.retain(|it| it.due > now);
+            self.released.retain(|it| it.due + MAX_LATENESS > now);
             self.released.push(Released {
                 due: now + delay,
                 bytes: message.size(),
@@ -51,7 +54,8 @@ impl Prefetch {
             return;
         }
         let fingerprint = fingerprint(&delivery.message);
-        if let Some(index) = self.released.iter().position(|it| it.fingerprint == fingerprint) {
+        let copies = self.released.iter().enumerate().filter(|(_, it)| it.fingerprint == fingerprint);
+        if let Some((index, _)) = copies.min_by_key(|(_, it)| it.due) {
             self.released.remove(index);
         }
     }
@@ -127,6 +131,17 @@ mod tests {
         prefetch.record_release(MINUTE, &Message::new("other"), later);
         prefetch.record_delivery(&redelivery(late));
         assert_eq!(prefetch.used(&holds, later).0, 1);
+    }
+
+    #[test]
+    fn redelivery_frees_no_slot_of_another_copy() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        let message = Message::new("copied");
+        prefetch.record_release(MINUTE * 5, &message, now);
+        prefetch.record_release(MINUTE, &message, now);
+        prefetch.record_release(MINUTE, &Message::new("other"), now + MINUTE);
+        prefetch.record_delivery(&redelivery(message));
+        assert_eq!(prefetch.used(&holds, now + MINUTE).0, 2);
     }
 
     fn prefetch(delay: Delay) -> (Prefetch, Holds, Instant) {
