@@ -23,8 +23,6 @@ use crate::scenario::faults::Fault;
 const TICK: Duration = Duration::from_secs(5);
 /// How long the consumer may take to resume after a fault has ended, and to report one or its end.
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
-/// The handler's default deadline.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The faults that can delay any statement.
 const DATABASE_FAULTS: [Fault; 3] = [Fault::DatabaseOutage, Fault::LossyDatabase, Fault::Freeze];

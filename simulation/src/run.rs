@@ -28,8 +28,6 @@ use crate::scenario::settings::SOURCE;
 
 /// How long the operator tries to get every message applied. It exceeds the longest wait, that of an early event and its retries.
 const MAX_DRAIN: Duration = Duration::from_hours(2);
-/// After that, it continues while messages still finish within this time, in which every early event returns from the broker.
-const EXTRA_DRAIN: Duration = Duration::from_mins(10);
 /// The idle time at the end of a run, in which health has to recover without traffic.
 const IDLE: Duration = Duration::from_mins(2);
 
@@ -71,30 +69,14 @@ async fn drive(world: &Arc<World>) -> Result<(), BoxError> {
     while let Some(result) = tasks.join_next().await {
         result??;
     }
-    drain(world).await?;
+    // After a timeout, the checks report the messages that are left over.
+    timeout(MAX_DRAIN, operator::drain(world)).await.unwrap_or(Ok(()))?;
     sleep(IDLE).await;
     for number in world.servers.remaining() {
         world.recorder.step(number, Step::LeftOver);
     }
     world.deployment.shut_down().await;
     Ok(())
-}
-
-/// After a timeout, the checks report the messages that are left over.
-async fn drain(world: &World) -> Result<(), BoxError> {
-    let mut draining = std::pin::pin!(operator::drain(world));
-    let mut limit = MAX_DRAIN;
-    loop {
-        let remaining = world.servers.remaining().len();
-        if let Ok(result) = timeout(limit, &mut draining).await {
-            return result;
-        }
-        // A thousand shuffled events of one aggregate take hours to come back from the broker in order.
-        if world.servers.remaining().len() >= remaining {
-            return Ok(());
-        }
-        limit = EXTRA_DRAIN;
-    }
 }
 
 async fn produce(world: Arc<World>) -> Result<(), BoxError> {

@@ -97,18 +97,8 @@ fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) ->
         || view.had(&[Fault::LossyDatabase], view.ago(super::RECOVERY_TIME))
         || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())
         // The server aborts the transaction of a frozen instance.
-        || instance.is_some_and(|it| was_frozen(view, message, it))
+        || instance.is_some_and(|it| view.had_on(it, &[Fault::Freeze], view.ago(super::RECOVERY_TIME)))
         || view.scenario.settings.is_sequenced && has_gap_timed_out(view, message)
-}
-
-/// A slow call finds its transaction aborted only when it ends.
-fn was_frozen(view: &View<'_>, message: &MessageView, instance: usize) -> bool {
-    let recently = view.ago(super::RECOVERY_TIME);
-    view.had_on(
-        instance,
-        &[Fault::Freeze],
-        message.called_at(instance).map_or(recently, |at| at.min(recently)),
-    )
 }
 
 /// The timeout of an early event begins when its aggregate stops making progress.

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use super::quiet::is_quiet;
 use super::view::{Entry, InstanceView, View};
-use super::{DEADLINE, RECOVERY_TIME, Rule, TICK, Violation};
+use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::traffic::Behaviour;
 
 /// The pool waits this long for a connection before a call fails.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// After one of these, the circuit breaker needs new failures before it reports an outage again.
 const STOPS_PROBES: [Fault; 6] = [
@@ -65,12 +66,7 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
             "source" | "tiers" | "dead letters" => broker,
             "database" | "stored failures" | "lease completion" => database,
             "consumer" => broker || database || had(&[Fault::Pause], recently),
-            "handler" => {
-                // A slow call reports an outage after it has ended.
-                let is_report = |entry: &Entry| entry.step == Step::CallEnded(CallEnd::ReportedOutage);
-                let has_reported = instance.steps.since(until_success).iter().any(is_report);
-                had(&[Fault::ReportedOutage], until_success) || has_reported || database
-            }
+            "handler" => had(&[Fault::ReportedOutage], until_success) || database,
             "prefetch" => !view.pending.is_empty() || view.applied_at.last() >= Some(&recently),
             // Only a success tells bad messages from an outage. It is shared unless its instance stops or loses the database first.
             "circuit breaker" => {
@@ -100,15 +96,6 @@ fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
     let calls =
         together.filter_map(|it| view.messages[it.number].steps.last(|step| matches!(step, Step::Called(_))));
     calls.map(|call| call.at).fold(success.at, Duration::min)
-}
-
-/// Whether an earlier message of its key keeps retrying the completion of its lease. It cannot fail again meanwhile.
-fn waits_for_completion(view: &View<'_>, number: usize) -> bool {
-    view.predecessors(number).any(|earlier| {
-        let message = &view.messages[earlier];
-        let recent = message.steps.since(view.ago(DEADLINE));
-        message.last_grant().is_some() && recent.iter().any(|it| it.step == Step::WriteFailed)
-    })
 }
 
 /// Returns the part that should be reported.
@@ -147,7 +134,6 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     // A message that is known to be bad waits for its retry delay, and shows nothing meanwhile.
     let is_failure = |step, number: usize| {
         step == Step::CallEnded(CallEnd::DependencyUnavailable)
-            && !waits_for_completion(view, number)
             && view.messages[number]
                 .last_attempt()
                 .is_none_or(|(_, at)| began(Fault::DependencyOutage) > Some(at))
@@ -167,8 +153,6 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     } else if instance.settings.has_breaker
         && !is_quiet(view)
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
-        // A full prefetch keeps a failed message at the broker.
-        && !instance.reported_since("prefetch", view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))
             .all(|it| it.not_ready_since.is_empty() && it.exit.is_none())

@@ -29,8 +29,7 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
                 view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
             // A circuit breaker may spend no attempt for these failures.
             let has_failed_transaction = || {
-                message.has_missed_deadline
-                    || message.steps.has(|step| step == Step::WriteLost { timed_out: true })
+                message.steps.has(|step| step == Step::WriteLost { timed_out: true })
                     || message.steps.count(|step| matches!(step, Step::WriteLost { .. })) > MAX_RERUNS
             };
             is_unordered

@@ -9,11 +9,11 @@ use aftercommit_inbox::failures::State;
 use aftercommit_memory::QueueKind;
 
 use super::attempts::delay_after;
-use super::view::{InstanceView, View};
+use super::view::View;
 use super::{LEASE, RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::scenario::faults::{Fault, SESSION_TIMEOUT};
-use crate::scenario::settings::{Blocking, Mode};
+use crate::scenario::settings::Blocking;
 use crate::scenario::traffic::NAMED_DELAY;
 
 /// PostgreSQL then ends a frozen instance's transactions.
@@ -40,7 +40,6 @@ impl Progress {
                         | Step::CallEnded(_)
                         | Step::Acknowledged(_)
                         | Step::Stored(_)
-                        | Step::StartsChanged(_)
                         | Step::RowRemoved
                         | Step::WriteFailed
                 );
@@ -129,9 +128,10 @@ fn delay_from(view: &View<'_>, number: usize, step: Step) -> Option<Duration> {
         Step::AttemptSpent(count) => delay_after(message, count)?,
         Step::Copied(QueueKind::RetryTier(delay)) => delay,
         // A fault can delay the row, and the retry with it.
-        Step::Stored(State::Retrying) => {
-            delay_after(message, message.last_attempt().map_or(1, |(count, _)| count))?
-        }
+        Step::Stored(State::Retrying) => match message.last_attempt() {
+            Some((count, _)) => delay_after(message, count)?,
+            None => RETRY_DELAYS[0],
+        },
         _ => return None,
     };
     Some(delay)
@@ -150,18 +150,9 @@ fn can_work(view: &View<'_>) -> bool {
     !view.had(&OUTAGES, since)
         && view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + SESSION_TIMEOUT <= view.now)
         && view.running().any(|instance| !view.had_on(instance.number, &[Fault::Disconnect], since))
-        && !waits_for_frozen_claims(view)
+        // A single lane waits for a frozen instance's claims, to keep the order of the source.
+        && (view.running().all(|it| it.settings.lanes != Some(1))
+            || view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + IDLE_IN_TRANSACTION_TIMEOUT <= view.now))
         // A stopping instance keeps its partitions, and one with a full prefetch receives nothing from them.
         && view.instances_since(since).all(|instance| instance.stopping_at.is_none() && !instance.reported_since("prefetch", since))
-}
-
-/// A single lane waits for a frozen instance's claims, to keep the order of the source. During a change of the mode, so does the
-/// completion of a lease, because its call must not be repeated.
-fn waits_for_frozen_claims(view: &View<'_>) -> bool {
-    let is_leased = |instance: &InstanceView| instance.settings.mode == Mode::Leased;
-    let freezes = view.faults_since(&[Fault::Freeze], view.ago(TICK));
-    freezes.filter(|freeze| freeze.began + IDLE_IN_TRANSACTION_TIMEOUT > view.now).any(|freeze| {
-        let is_transactional = freeze.instance.is_some_and(|it| !is_leased(&view.instances[it]));
-        view.running().any(|it| it.settings.lanes == Some(1) || is_transactional && is_leased(it))
-    })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_inbox::failures::State;
 
-use super::{DEADLINE, RECOVERY_TIME};
+use super::RECOVERY_TIME;
 use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -54,8 +54,6 @@ struct Occurrences {
 pub(crate) struct MessageView {
     pub(crate) steps: Steps,
     pub(crate) is_applied: bool,
-    /// Whether a call has ended after its deadline, as in a frozen instance. It has failed, whatever its result was.
-    pub(crate) has_missed_deadline: bool,
     /// Whether it was dead-lettered after its last replay.
     pub(crate) is_dead: bool,
     pub(crate) row: Option<State>,
@@ -143,12 +141,6 @@ impl MessageView {
     /// Whether this step has followed the last storing of its row.
     pub(crate) fn has_since_stored(&self, step: Step) -> bool {
         self.steps.after(|step| matches!(step, Step::Stored(_))).iter().any(|it| it.step == step)
-    }
-
-    /// When its latest call on this instance began.
-    pub(crate) fn called_at(&self, instance: usize) -> Option<Duration> {
-        let is_call = |it: &&Entry| matches!(it.step, Step::Called(_)) && it.instance == Some(instance);
-        self.steps.0.iter().rfind(is_call).map(|it| it.at)
     }
 
     /// The latest grant of its lease.
@@ -323,10 +315,6 @@ impl<'a> View<'a> {
             Step::Provisional => {
                 message.is_provisional = true;
                 message.provisional_dead_letters += usize::from(message.row == Some(State::Dead));
-            }
-            Step::CallEnded(_) => {
-                let called_at = entry.instance.and_then(|instance| message.called_at(instance));
-                message.has_missed_deadline |= called_at.is_some_and(|at| at + DEADLINE <= entry.at);
             }
             Step::AutoReplayed => {
                 let has_run =

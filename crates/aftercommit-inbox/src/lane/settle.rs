@@ -70,8 +70,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Moves a job that was not applied into its next state.
     pub(super) async fn move_on(&mut self, mut job: Job, reason: Reason) {
-        // After a change of the ordering key, another lane can abandon the key of a running row. Unless that row records its attempt, it
-        // runs again without a delay.
+        // Early events of one aggregate can run in several lanes, one of which abandons their stored key. Unless the other rows record
+        // their attempts, they run again without a delay.
         let has_spent_attempt = matches!(reason, Reason::Attempt(..));
         let is_lost = |delivery: &mut Delivery| {
             let records_attempt =
