@@ -201,7 +201,8 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// How many failures in a row open the [circuit breaker](Self::circuit_breaker). On a quiet source with failures in the database,
-    /// they must be those of different messages. Otherwise one slow message also opens it, after 5 s for each. Default: 5.
+    /// they must be those of different messages. On any other source, one slow message also opens it once it has been failing
+    /// for `messages` × 5 s. Default: 5.
     #[must_use]
     pub const fn circuit_breaker_threshold(mut self, messages: u32) -> Self {
         self.settings.breaker.threshold = messages;

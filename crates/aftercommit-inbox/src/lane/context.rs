@@ -24,6 +24,7 @@ use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::early::event::LastApplied;
 use crate::environment;
+use crate::failures::auto_replays::AutoReplays;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
@@ -89,6 +90,11 @@ impl Context {
     /// Where the job is stored if it fails, unless that is at the broker.
     pub(super) fn storage_for(&self, job: &Job) -> Option<&Storage> {
         self.storage.as_deref().filter(|storage| storage.stores(&job.deliveries))
+    }
+
+    /// Set if failures are stored in the database, and can run again by themselves. Only then can the source be quiet.
+    pub(crate) fn auto_replays(&self) -> Option<&AutoReplays> {
+        self.storage.as_deref().filter(|storage| storage.stores_failures)?.auto_replays.as_deref()
     }
 
     pub(super) fn decide(&self, job: &Job, reason: &Reason) -> State {

@@ -23,9 +23,8 @@ impl<S: InboxStore> Lane<S> {
     /// no row yet, so a source with traffic is not taken for a quiet one between two messages.
     pub(super) async fn is_source_quiet(&mut self, job: &Job) -> bool {
         let context = &*self.context;
-        let storage = context.storage.as_deref().filter(|storage| storage.stores_failures);
-        let auto_replays = storage.and_then(|storage| storage.auto_replays.as_deref());
-        let Some((auto_replays, row)) = auto_replays.zip(stored_rows(&job.deliveries).next()) else {
+        let Some((auto_replays, row)) = context.auto_replays().zip(stored_rows(&job.deliveries).next())
+        else {
             return false;
         };
         let has_new_messages = context.dispatch.lock().has_new_messages();

@@ -35,10 +35,7 @@ pub(super) async fn share(context: Arc<Context>, mut store: Option<Arc<dyn Consu
 
 /// Whether stored messages are still failing, although another instance may be the one that runs them now.
 async fn is_retrying(context: &Context) -> bool {
-    let storage = context.storage.as_deref().filter(|storage| storage.stores_failures);
-    let Some(auto_replays) = storage.and_then(|storage| storage.auto_replays.as_deref()) else {
-        return false;
-    };
+    let Some(auto_replays) = context.auto_replays() else { return false };
     // An unavailable database is no sign that the outage has ended.
     auto_replays.is_retrying(context.settings.breaker.threshold as usize).await.unwrap_or(true)
 }
