@@ -298,8 +298,11 @@ impl PgInbox {
         tokio::time::timeout(self.0.options.response_timeout(), checking).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, "timed out checking PostgreSQL's settings"))
         })?;
-        if !self.0.has_checked_grants.swap(true, Ordering::Relaxed) {
-            self.open_grants(&mut conn).await?.inspect(|finding| tracing::warn!("{finding}"));
+        if !self.0.has_checked_grants.load(Ordering::Relaxed) {
+            let finding = self.open_grants(&mut conn).await?;
+            // Only now, so that a failed query is repeated. Of concurrent checks, the first one warns.
+            let is_first = !self.0.has_checked_grants.swap(true, Ordering::Relaxed);
+            finding.filter(|_| is_first).inspect(|finding| tracing::warn!("{finding}"));
         }
         self.check_pooler(ScopeGuard::into_inner(conn)).await
     }

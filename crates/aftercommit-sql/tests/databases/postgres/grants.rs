@@ -1,9 +1,12 @@
 //! Default privileges that would open the tables to a web API. The roles have fixed names, so the server is private.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use aftercommit_core::{Concern, Finding};
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use test_support::logs;
+use test_support::proxy::{Action, find, intercept};
 use xtask::services::postgres::{Node, NodeOptions};
 
 use super::expect_new;
@@ -75,4 +78,24 @@ async fn new_tables_are_closed_and_existing_grants_are_reported_with_their_fix()
         assert_eq!(grantees(&node, schema), "reports");
         assert_eq!(grant_findings(&store).await, []);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn warning_survives_a_connection_that_is_lost_during_the_check() {
+    static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+    logs::capture();
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let options = PgInboxOptions::default().table_prefix("interrupted_").unwrap();
+    node.sql(&format!("{}; GRANT SELECT ON interrupted_inbox_messages TO PUBLIC", options.migration_sql()))
+        .unwrap();
+    let port = intercept(node.port(), |request| {
+        let fails = find(request, "REVOKE").is_some() && !HAS_FAILED.swap(true, Ordering::Relaxed);
+        if fails { Action::RespondAndClose(Vec::new()) } else { Action::Forward }
+    })
+    .await;
+    let url = node.url().replace(&node.port().to_string(), &port.to_string());
+    let store = PgInbox::connect_with(&url, options).await.unwrap();
+    assert!(store.check().await.unwrap_err().is_retryable());
+    store.check().await.unwrap();
+    assert_eq!(logs::count(&["WARN", "interrupted_inbox_messages"]), 1);
 }
