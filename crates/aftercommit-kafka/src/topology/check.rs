@@ -8,7 +8,7 @@ use rdkafka::metadata::MetadataTopic;
 use super::admin::Admin;
 use super::draining::undrained_tiers;
 use super::findings;
-use super::inspect::{inspect_expected, place, require};
+use super::inspect::{expected_in, inspect_expected, place};
 use super::replication::Replication;
 use super::retries::{Retry, former, retries};
 use super::settings::Settings;
@@ -35,9 +35,11 @@ pub(crate) async fn replay_window(
 
 /// The retry tiers count too, because a lost offset there repeats a handled message as well.
 fn longest_window(link: &Link, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
-    require(link, &subscription.source)?;
-    let admin = Admin::open(link.config())?;
     let metadata = link.metadata(None)?;
+    if expected_in(link, &metadata, &subscription.source)?.is_none() {
+        return Ok(None);
+    }
+    let admin = Admin::open(link.config())?;
     let names = metadata.topics().iter().map(MetadataTopic::name);
     let tiers = names.filter(|name| former(subscription, name).is_some());
     let windows = tiers.chain([&*subscription.source]).map(|topic| admin.topic(topic).ok()?.replay_window());

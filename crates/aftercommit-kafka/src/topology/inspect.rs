@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, SourceState, Subscription};
 use rdkafka::error::KafkaError;
-use rdkafka::metadata::MetadataTopic;
+use rdkafka::metadata::{Metadata, MetadataTopic};
 use rdkafka::types::RDKafkaErrorCode as Code;
 
 use super::check_topic_name;
@@ -35,11 +35,12 @@ pub(crate) async fn state(config: &Config, topic: &str) -> Result<SourceState, B
     check_topic_name(topic)?;
     let topic = topic.to_owned();
     with_link(config, move |link| {
+        let metadata = link.metadata(Some(&topic))?;
         // A starting or stopping broker may list neither brokers nor topics.
-        if link.metadata(Some(&topic))?.brokers().is_empty() {
+        if metadata.brokers().is_empty() {
             return Ok(SourceState::Unknown);
         }
-        if inspect_expected(link, &topic)?.is_none() {
+        if expected_in(link, &metadata, &topic)?.is_none() {
             return Ok(SourceState::Missing);
         }
         Ok(link.topic_id(&topic).map_or(SourceState::Present, SourceState::Identified))
@@ -84,7 +85,10 @@ pub(super) fn place(topic: &str) -> String {
 
 /// Returns `None` if the topic does not exist.
 pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
-    let metadata = link.metadata(Some(topic))?;
+    find(link, &link.metadata(Some(topic))?, topic)
+}
+
+fn find(link: &Link, metadata: &Metadata, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else { return Ok(None) };
     match found.error().map(Code::from) {
         None => Ok(Some(describe(found))),
@@ -100,8 +104,17 @@ pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, Bro
 
 /// Like [`inspect`], but asks a cluster twice, because the topic may just have been declared through another broker.
 pub(super) fn inspect_expected(link: &Link, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
-    let found = inspect(link, topic)?;
-    if found.is_some() || link.metadata(Some(topic))?.brokers().len() == 1 {
+    expected_in(link, &link.metadata(Some(topic))?, topic)
+}
+
+/// Like [`inspect_expected`], with the first response.
+pub(super) fn expected_in(
+    link: &Link,
+    metadata: &Metadata,
+    topic: &str,
+) -> Result<Option<TopicInfo>, BrokerError> {
+    let found = find(link, metadata, topic)?;
+    if found.is_some() || metadata.brokers().len() == 1 {
         return Ok(found);
     }
     std::thread::sleep(PROPAGATION);
