@@ -167,7 +167,9 @@ fn convert(finding: status::Finding, now: time::OffsetDateTime) -> Finding {
     let place = format!("the status ({}{})", finding.severity().as_str(), age.unwrap_or_default());
     let status::Finding { kind, what, detail, fix, command, .. } = finding;
     let create = match kind {
-        Kind::MessagesDeletedUnread | Kind::SourceReplaced => Finding::risk,
+        Kind::MessagesDeletedUnread | Kind::SourceReplaced | Kind::MirrorGap | Kind::MirrorDiffers => {
+            Finding::risk
+        }
         Kind::Unknown => Finding::unchecked,
         _ => Finding::warn,
     };

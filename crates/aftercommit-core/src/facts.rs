@@ -132,13 +132,34 @@ impl RelayHeartbeat {
     }
 }
 
-/// Messages that the broker deleted before a consumer read them. It displays as their offsets and partition.
+/// What a [`Loss`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LossKind {
+    /// The broker deleted a range of offsets.
+    Offsets,
+    /// The source was deleted or replaced.
+    Source,
+    /// A mirror may have missed events, so its copy may differ from the original.
+    Gap,
+    /// A comparison found that a mirror's copy differs from the original.
+    Difference,
+}
+
+/// The empty ranges that tell the kinds of loss without offsets apart. They are stored.
+const SOURCE: Range<i64> = 0..0;
+const GAP: Range<i64> = -1..-1;
+const DIFFERENCE: Range<i64> = -2..-2;
+
+const MAX_PARTITION: usize = 500;
+
+/// Messages that a consumer has missed. It displays as their offsets and partition, or else as its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Loss {
-    /// The partition or queue, such as `partition 3 of orders`, in at most 600 bytes.
+    /// The partition or queue, such as `partition 3 of orders`, in at most 600 bytes. A mirror's loss has its description here.
     pub partition: String,
-    /// The deleted offsets. Empty for the loss [of a whole source](Self::of_source).
+    /// The deleted offsets. Empty unless its [kind](Self::kind) is [`LossKind::Offsets`].
     pub offsets: Range<i64>,
     /// Whether the consumer would certainly have received these messages.
     pub is_certain: bool,
@@ -154,21 +175,47 @@ impl Loss {
     /// Creates the possible loss of an unknown number of messages, because the source was deleted or replaced.
     #[must_use]
     pub fn of_source() -> Self {
-        Self { is_certain: false, ..Self::new("the whole source", 0..0) }
+        Self { is_certain: false, ..Self::new("the whole source", SOURCE) }
+    }
+
+    /// Creates a [`LossKind::Gap`]. A long description is shortened.
+    #[must_use]
+    pub fn gap(description: &str) -> Self {
+        Self { is_certain: false, ..Self::new(readable(description, MAX_PARTITION), GAP) }
+    }
+
+    /// Creates a [`LossKind::Difference`]. A long description is shortened.
+    #[must_use]
+    pub fn difference(description: &str) -> Self {
+        Self::new(readable(description, MAX_PARTITION), DIFFERENCE)
+    }
+
+    /// What it is about.
+    #[must_use]
+    pub fn kind(&self) -> LossKind {
+        match self.offsets {
+            GAP => LossKind::Gap,
+            DIFFERENCE => LossKind::Difference,
+            _ if self.offsets.is_empty() => LossKind::Source,
+            _ => LossKind::Offsets,
+        }
     }
 
     /// Whether it is the loss [of a whole source](Self::of_source).
     #[must_use]
     pub fn is_of_source(&self) -> bool {
-        self.offsets.is_empty()
+        self.kind() == LossKind::Source
     }
 }
 
 impl std::fmt::Display for Loss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.is_of_source() {
-            return f.write_str("the deletion or replacement of the source");
+        match self.kind() {
+            LossKind::Offsets => {
+                write!(f, "offsets {} to {} in {}", self.offsets.start, self.offsets.end - 1, self.partition)
+            }
+            LossKind::Source => f.write_str("the deletion or replacement of the source"),
+            LossKind::Gap | LossKind::Difference => f.write_str(&self.partition),
         }
-        write!(f, "offsets {} to {} in {}", self.offsets.start, self.offsets.end - 1, self.partition)
     }
 }

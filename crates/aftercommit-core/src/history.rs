@@ -1,5 +1,7 @@
 //! The messages that a source keeps after they are acknowledged, which a new or rebuilt consumer can read.
 
+use std::time::Duration;
+
 /// The result of [`Broker::history`](crate::Broker::history).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -22,6 +24,10 @@ pub struct Log {
     pub missing: Option<String>,
     /// The maximum number of messages that it keeps, if the broker can count them.
     pub messages: Option<u64>,
+    /// Whether the broker has deleted its first messages, if it can tell.
+    pub is_shortened: Option<bool>,
+    /// If it is compacted, how long a tombstone stays at least.
+    pub tombstone_retention: Option<Duration>,
 }
 
 impl Log {
@@ -33,7 +39,14 @@ impl Log {
             format!("the broker has deleted the first {} messages of {}", partition.first, partition.name)
         });
         let messages: u128 = partitions.iter().map(|it| it.end.saturating_sub(it.first)).sum();
-        Self { partitions, missing, messages: messages.try_into().ok() }
+        let is_shortened = Some(shortened.is_some());
+        Self {
+            partitions,
+            missing,
+            messages: messages.try_into().ok(),
+            is_shortened,
+            tombstone_retention: None,
+        }
     }
 }
 

@@ -85,7 +85,13 @@ impl FactStore for ControlTables {
         let [consumer, source] = [consumer.as_str(), source].map(self.0.dialect().text);
         let delete =
             |table| format!("DELETE FROM {table} WHERE consumer_name = {consumer} AND source = {source}");
-        change_all(&*self.0, "forgetting a source", ["{instances}", "{activity}"].map(delete).into()).await
+        let mut deletes = Vec::from(["{instances}", "{activity}"].map(delete));
+        // No comparison will clear it any more. Earlier releases did not need this privilege.
+        if self.0.allows("{losses}", &["SELECT", "DELETE"]).await? {
+            let difference = Loss::difference("").offsets.start;
+            deletes.push(format!("{} AND first_offset = {difference}", delete("{losses}")));
+        }
+        change_all(&*self.0, "forgetting a source", deletes).await
     }
 
     async fn forget_relays(&self) -> Result<u64, StoreError> {

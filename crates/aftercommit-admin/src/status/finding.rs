@@ -80,6 +80,10 @@ pub enum Kind {
     SourceBlocked,
     /// A source was deleted or replaced, and no operator has acknowledged the possible loss.
     SourceReplaced,
+    /// A mirror may have missed events, and neither a comparison nor an operator has ruled that out.
+    MirrorGap,
+    /// The last comparison found that a mirror's copy differs from its original.
+    MirrorDiffers,
 }
 
 impl Kind {
@@ -115,6 +119,8 @@ impl Kind {
             Self::RelaysDisagree => ("relays_disagree", Critical),
             Self::SourceBlocked => ("source_blocked", Critical),
             Self::SourceReplaced => ("source_replaced", Warning),
+            Self::MirrorGap => ("mirror_gap", Warning),
+            Self::MirrorDiffers => ("mirror_differs", Critical),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_core::Subscription;
-use aftercommit_core::facts::Loss;
+use aftercommit_core::facts::{Loss, LossKind};
 use aftercommit_inbox::control::InstanceState;
 use aftercommit_inbox::control::facts::{RecordedLoss, StoredBacklog};
 use aftercommit_inbox::deployment::Stage;
@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use super::{Backlogs, Finding, Kind, Reports, blocked};
 use crate::UnreadSource;
 use crate::doctor::MIN_OVERDUE_SECONDS;
-use crate::text::{Age as _, Number as _};
+use crate::text::{Age as _, Number as _, command};
 
 const MANY_WAITING: u64 = 1000;
 
@@ -25,10 +25,13 @@ const MAX_RANGES: usize = 20;
 
 pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs, planned: &[Subscription]) -> Vec<Finding> {
     let losses = reports.losses.as_deref().unwrap_or_default();
-    let (of_sources, ranges): (Vec<_>, Vec<_>) = losses.iter().partition(|it| it.loss.is_of_source());
+    let of_kind = |kind| losses.iter().filter(move |it| it.loss.kind() == kind);
+    let ranges = Vec::from_iter(of_kind(LossKind::Offsets));
     let ranges = ranges.chunk_by(|a, b| a.consumer == b.consumer && a.source == b.source);
     let mut findings = Vec::from_iter(ranges.map(deleted_unread));
-    findings.extend(of_sources.into_iter().map(source_replaced));
+    findings.extend(of_kind(LossKind::Source).map(source_replaced));
+    findings.extend(of_kind(LossKind::Gap).map(mirror_gap));
+    findings.extend(of_kind(LossKind::Difference).map(mirror_differs));
     let running = reports.instances.iter().flatten().filter(|it| it.state != InstanceState::Unresponsive);
     let mut read = BTreeSet::from_iter(running.map(|it| (it.consumer.clone(), it.source.clone())));
     read.extend(planned.iter().map(|it| (it.consumer.to_string(), it.source.clone())));
@@ -57,6 +60,26 @@ fn source_replaced(RecordedLoss { consumer, source, detected_at, .. }: &Recorded
         .source(source)
         .since(*detected_at)
         .command("status acknowledge", &[])
+}
+
+fn mirror_gap(recorded: &RecordedLoss) -> Finding {
+    let what =
+        format!("may have missed events of {}, so its copy may differ from the original", recorded.source);
+    let fix =
+        "compare the tables with the mirror's config file, and repair the copy until no difference is found";
+    of_mirror(Finding::of_consumer(Kind::MirrorGap, &recorded.consumer, &what, fix), recorded)
+}
+
+fn mirror_differs(recorded: &RecordedLoss) -> Finding {
+    let what = format!("has a copy of {} that differs from the original", recorded.source);
+    let fix = "repair the copy as the comparison describes, then compare the tables again with the mirror's config file";
+    of_mirror(Finding::of_consumer(Kind::MirrorDiffers, &recorded.consumer, &what, fix), recorded)
+}
+
+fn of_mirror(finding: Finding, RecordedLoss { source, loss, detected_at, .. }: &RecordedLoss) -> Finding {
+    let verify = command("mirror verify", &[("source", source), ("original", "URL")]);
+    let finding = Finding { command: Some(verify), is_certain: loss.is_certain, ..finding };
+    finding.source(source).detail(&loss.partition).since(*detected_at)
 }
 
 /// Several instances may have recorded overlapping ranges.

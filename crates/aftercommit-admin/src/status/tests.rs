@@ -236,6 +236,19 @@ fn overlapping_losses_count_once() {
 }
 
 #[test]
+fn losses_of_a_mirror_name_their_cause_and_the_comparison() {
+    let mut facts = Facts::new();
+    for loss in [Loss::gap("a gap"), Loss::difference("3 rows")] {
+        add(&mut facts.0.losses, RecordedLoss::new("c".into(), "s".into(), loss, ago(4)));
+    }
+    let findings = facts.status().findings;
+    let found = Vec::from_iter(findings.iter().map(|it| (it.kind, it.severity(), it.detail.as_deref())));
+    let differs = (Kind::MirrorDiffers, Severity::Critical, Some("3 rows"));
+    assert_eq!(found, [differs, (Kind::MirrorGap, Severity::Warning, Some("a gap"))]);
+    assert_eq!(findings[0].command.as_deref(), Some("aftercommit mirror verify --source s --original URL"));
+}
+
+#[test]
 fn loss_is_critical_only_if_it_is_certain() {
     let mut facts = Facts::new();
     let mut uncertain = Loss::new("p0", 10..20);

@@ -48,7 +48,7 @@ pub trait FactStore: Send + Sync {
     /// Deletes these losses, except those that have been extended since they were read.
     async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError>;
 
-    /// Deletes the heartbeats and activity of a retired source.
+    /// Deletes the heartbeats and activity of a retired source, and its mirror's [difference](Loss::difference).
     async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError>;
 
     /// Deletes the heartbeats of the relays that are not running, and returns their number.

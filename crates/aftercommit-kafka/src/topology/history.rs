@@ -1,5 +1,7 @@
 //! Reads what a topic keeps, and moves a group within that, without joining the group.
 
+use std::time::Duration;
+
 use aftercommit_core::history::{Log, Partition};
 use aftercommit_core::{BrokerError, History, Subscription};
 use rdkafka::consumer::{CommitMode, Consumer as _};
@@ -39,6 +41,8 @@ pub(crate) async fn history(config: &Config, subscription: &Subscription) -> Res
         let settings = Admin::open(config)?.topic(&topic).unwrap_or_default();
         if settings.is_compacted() {
             log.missing.get_or_insert_with(|| format!("the topic {topic} is compacted"));
+            let millis = settings.number("delete.retention.ms");
+            log.tombstone_retention = millis.map(|millis| Duration::from_millis(millis.unsigned_abs()));
         } else if !settings.has_policy("delete") {
             let reason = format!("the topic {topic} may be compacted; allow DescribeConfigs on it");
             log.missing.get_or_insert(reason);
