@@ -128,6 +128,8 @@ def captured_topic(events: int, partitions: int) -> Iterator[Topic]:
         "database.user": url.username,
         "database.dbname": url.path[1:],
         "topic.prefix": prefix,
+        # The sink writes a string to no numeric column.
+        "decimal.handling.mode": "precise",
     }
     rows = events // 2 - LAST_ROWS
     changes = events - events // 2
@@ -141,7 +143,7 @@ def captured_topic(events: int, partitions: int) -> Iterator[Topic]:
                 ends = (reader.get_watermark_offsets(TopicPartition(name, n))[1] for n in range(partitions))
                 return bool(sum(ends) == messages)
 
-            original.execute("CREATE PUBLICATION shop FOR TABLE products")
+            original.execute((EXAMPLE / "publication.sql").read_text())
             original.execute(f"{WORKLOAD}; SELECT put(generate_series(1, {rows}))")
             with connector(os.environ["SOURCE_WORKER_URL"], prefix, config):
                 wait("the snapshot", partial(has, rows), 0.5)

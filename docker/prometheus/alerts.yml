@@ -40,6 +40,11 @@ groups:
         annotations:
           summary: "{{ $labels.source }} was deleted or replaced, so {{ $labels.consumer }} may have missed messages"
           description: Run aftercommit status for the time, publish the missed messages again, and acknowledge the loss.
+      - alert: AftercommitMirrorDiffers
+        expr: max by (consumer, source, severity) (aftercommit_finding{kind=~"mirror_differs|mirror_gap"})
+        annotations:
+          summary: "The copy of {{ $labels.source }} differs from its original, or may have missed events"
+          description: Run aftercommit mirror verify, repair the copy if it differs, and run it again.
       - alert: AftercommitNoInstance
         expr: max by (consumer, source) (aftercommit_finding{kind="no_instance"})
         for: 5m

@@ -11,6 +11,7 @@ mod duration;
 pub(crate) mod inbox;
 mod init;
 mod lab;
+pub(crate) mod mirror;
 pub(crate) mod outbox;
 mod publish;
 mod relay;
@@ -44,8 +45,8 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
-       selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss;
-       `status` has a finding; `consumer pause --wait` timed out; a sample of `consume --try` failed
+       selected message; `inbox reconcile` or `mirror verify` found a difference; `show` found no such message; `doctor` or
+       `mirror check` found a risk; `status` has a finding; `consumer pause --wait` timed out; a sample of `consume --try` failed
   2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
@@ -71,6 +72,8 @@ pub(crate) enum Command {
     Init(InitArgs),
     /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
     Consume(Box<ConsumeArgs>),
+    /// Check a mirror's original and connector, or compare its copy with the original
+    Mirror(Box<mirror::MirrorArgs>),
     /// Show what needs attention, since when, and the command that fixes it
     Status(Box<status::StatusArgs>),
     /// List running consumers, and pause or resume them
@@ -115,6 +118,7 @@ impl Command {
             Self::Audit(args) => args.json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
+            Self::Mirror(args) => args.command.tables().json,
             Self::Dlq(args) => args.command.json(),
             Self::Outbox(args) => args.command.events().json,
             Self::Inbox(args) => match &args.command {

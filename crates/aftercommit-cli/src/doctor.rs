@@ -2,7 +2,7 @@
 
 #[cfg(feature = "_database")]
 mod database;
-mod report;
+pub(crate) mod report;
 
 use std::time::Duration;
 

@@ -96,9 +96,13 @@ async fn run(command: Command) -> ExitCode {
         #[cfg(feature = "_database")]
         Command::Consume(args) => consume::run(&args).await,
         #[cfg(not(feature = "_database"))]
-        Command::Consume(_) | Command::Init(_) => Err(CliError::NotCompiled(database::FEATURES.into())),
+        Command::Consume(_) | Command::Init(_) | Command::Mirror(_) => {
+            Err(CliError::NotCompiled(database::FEATURES.into()))
+        }
         #[cfg(feature = "_database")]
         Command::Init(args) => init::run(args).await,
+        #[cfg(feature = "_database")]
+        Command::Mirror(args) => mirror::command::run(&args.command).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
         #[cfg(feature = "console")]
         Command::Console(args) => console::run(&args).await,

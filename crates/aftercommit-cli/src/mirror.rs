@@ -3,11 +3,16 @@
 //! A message is parsed as an [`event`]. Each field is [decoded](decode) and [encoded](encode) for its column, which gives the
 //! [`change`] of one row. The [`writer`] applies the changes to the [`target`] in log order, and keeps its [`state`] in the same
 //! transaction. A connector resends everything from some point on, so its resends are applied like any other event.
+//!
+//! Events do not show every cause of a difference. So two [commands](command) read the original: one [inspects](inspect) its
+//! definition, and the other [compares](verify) its rows with the copy's.
 
 #[cfg(feature = "_database")]
 mod change;
 #[cfg(feature = "_database")]
 mod check;
+#[cfg(feature = "_database")]
+pub(crate) mod command;
 mod datum;
 mod decode;
 mod encode;
@@ -17,9 +22,15 @@ pub(crate) mod event;
 #[cfg(feature = "_database")]
 mod handler;
 #[cfg(feature = "_database")]
+mod history;
+#[cfg(feature = "_database")]
+mod inspect;
+#[cfg(feature = "_database")]
 mod maintenance;
 #[cfg(feature = "_database")]
 mod original;
+#[cfg(feature = "_database")]
+mod pair;
 #[cfg(feature = "_database")]
 mod records;
 pub(crate) mod schema;
@@ -39,6 +50,8 @@ mod test_store;
 #[cfg(feature = "_database")]
 mod translate;
 #[cfg(feature = "_database")]
+mod verify;
+#[cfg(feature = "_database")]
 mod writer;
 
 use std::collections::BTreeMap;
@@ -49,6 +62,7 @@ pub(crate) use self::{
     check::{check, review, scope},
     error::MirrorError,
     handler::MirrorHandler,
+    history::Retained,
     maintenance::Maintenance,
     state::State,
     writer::{Received, Writer},
@@ -76,8 +90,10 @@ pub(crate) struct Mirror {
     pub(crate) placeholder: String,
     /// Whether events may come from several tables, such as shards.
     pub(crate) merges: bool,
-    /// The tables whose events are skipped, named as in [`event::Event::table`].
+    /// The tables whose events are skipped, each by one of its [names](event::Event::table_names).
     pub(crate) exclude_tables: Vec<String>,
+    /// Whether the copy's primary key identifies the original's rows, although their messages have no key.
+    pub(crate) allows_keyless: bool,
 }
 
 impl Mirror {
@@ -91,13 +107,14 @@ impl Mirror {
             placeholder,
             merges: false,
             exclude_tables: Vec::new(),
+            allows_keyless: false,
         }
     }
 
     /// Whether the event is known to concern no row of the copy.
     fn skips(&self, event: &event::Event) -> bool {
-        event.operation == event::Operation::Other
-            || event.table.as_ref().is_some_and(|table| self.exclude_tables.contains(table))
+        let is_excluded = |excluded: &String| event.table_names().contains(excluded);
+        event.operation == event::Operation::Other || self.exclude_tables.iter().any(is_excluded)
     }
 
     /// The name of a field's column; `None` if the field is excluded.

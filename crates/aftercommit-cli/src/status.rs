@@ -2,6 +2,7 @@
 
 use aftercommit::admin::status::{Finding, Kind, Severity};
 use aftercommit::admin::{Admin, Operation};
+use aftercommit::core::facts::LossKind;
 use aftercommit::core::inert;
 use aftercommit_diagnostics::shell_quote;
 use serde_json::json;
@@ -115,7 +116,9 @@ async fn acknowledge(
         .losses
         .map_err(|it| CliError::failed(format!("failed to read the losses: {}", it.reason), advice))?;
     losses.retain(|it| it.consumer == consumer);
-    if losses.is_empty() {
+    if losses.extract_if(.., |it| it.loss.kind() == LossKind::Difference).count() > 0 {
+        output::err("a mirror's difference stays until `aftercommit mirror verify` finds none");
+    } else if losses.is_empty() {
         known::require(admin, consumer).await?;
         output::err(format!("{} has no unacknowledged loss", inert(consumer)));
     }

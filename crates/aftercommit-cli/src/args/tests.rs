@@ -21,7 +21,7 @@ fn words(line: &str) -> Vec<String> {
 fn help_examples_parse() {
     let mut seen = 0;
     let root = Args::command();
-    let subcommands = ["dlq", "outbox", "inbox"]
+    let subcommands = ["dlq", "outbox", "inbox", "mirror"]
         .into_iter()
         .flat_map(|name| root.find_subcommand(name).unwrap().get_subcommands());
     for command in root.get_subcommands().filter(|command| !command.is_hide_set()).chain(subcommands) {

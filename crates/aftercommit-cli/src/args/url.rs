@@ -7,6 +7,9 @@ pub(crate) const DATABASE: UrlSetting =
     UrlSetting { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
 /// The second database of `inbox reconcile`.
 pub(crate) const WITH: UrlSetting = UrlSetting { option: "--with", variable: "AFTERCOMMIT_WITH_URL" };
+/// The original's database of `mirror`.
+pub(crate) const ORIGINAL: UrlSetting =
+    UrlSetting { option: "--original", variable: "AFTERCOMMIT_ORIGINAL_URL" };
 
 /// The value of a URL option. `Debug` omits it, because it may contain a password.
 #[derive(Clone)]

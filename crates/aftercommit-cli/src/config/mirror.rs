@@ -8,13 +8,14 @@ use crate::error::CliError;
 use crate::mirror::Mirror;
 use crate::mirror::schema::Type;
 
-pub(super) const MIRROR_KEYS: [&str; 7] =
-    ["mirror", "exclude", "rename", "types", "placeholder", "merge", "exclude_tables"];
+pub(super) const MIRROR_KEYS: [&str; 8] =
+    ["mirror", "exclude", "rename", "types", "placeholder", "merge", "exclude_tables", "allow_keyless"];
 
 pub(super) type Keys<'a> = super::table::Keys<'a, { MIRROR_KEYS.len() }>;
 
 pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
-    let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables] = keys else {
+    let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables, allow_keyless] = keys
+    else {
         let stray = keys.iter().flatten().next();
         return stray.map_or(Ok(None), |it| {
             Err(it.at.error("it belongs beside `mirror = \"TABLE\"`; move or remove it"))
@@ -29,6 +30,7 @@ pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
         mirror.placeholder = entry.parse(not_empty)?;
     }
     mirror.merges = flag(merge.clone(), false)?;
+    mirror.allows_keyless = flag(allow_keyless.clone(), false)?;
     Ok(Some(mirror))
 }
 

@@ -43,11 +43,8 @@ pub(super) async fn run<S: MirrorStore>(
         let event = parser.parse(&message).map(Arc::new).map_err(MirrorError::Invalid);
         let preview = event.as_ref().map(|event| writer.preview(event)).unwrap_or_default();
         output::out(format!("{place}: {}", preview.join("\n  ")).trim_end());
-        let applied = async {
-            writer
-                .apply(&[Received { event: event?, partition: String::new(), key: message.key.as_deref() }])
-                .await
-        };
+        let applied =
+            async { writer.apply(&[Received::new(event?, String::new(), message.key.as_deref())]).await };
         let (result, reason) = match applied.await {
             Ok(_) => continue,
             Err(MirrorError::Database(error)) => return Err(CliError::context(FAILED)(error)),
@@ -58,7 +55,7 @@ pub(super) async fn run<S: MirrorStore>(
         failures += 1;
         output::out(format!("  would {result}: {}", inert(reason)));
     }
-    while writer.retry([String::new()].into()).await.map_err(CliError::context(FAILED))? > 0 {}
+    while writer.retry().await.map_err(CliError::context(FAILED))? > 0 {}
     for reason in writer.state.deferred_reasons() {
         failures += 1;
         output::out(format!("would be deferred: {}", inert(reason)));

@@ -24,6 +24,11 @@ pub(crate) trait Backend: Sync {
     /// Where the database is, without credentials.
     fn address(&self) -> String;
 
+    /// The server's host and port; `None` if there is no server.
+    fn host(&self) -> Option<(String, u16)> {
+        None
+    }
+
     /// Where the inbox tables are, such as `the schema shop`.
     async fn location(&self) -> Result<String, StoreError>;
 

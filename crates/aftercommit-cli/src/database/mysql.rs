@@ -139,6 +139,11 @@ impl Backend for MySqlInbox {
         format!("{} on {server}", options.get_database().unwrap_or("MySQL"))
     }
 
+    fn host(&self) -> Option<(String, u16)> {
+        let options = self.pool().connect_options();
+        Some((options.get_host().to_owned(), options.get_port()))
+    }
+
     async fn location(&self) -> Result<String, StoreError> {
         Ok(format!("the database {}", self.schema().await?))
     }

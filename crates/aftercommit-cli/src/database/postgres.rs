@@ -53,6 +53,11 @@ impl Backend for PgInbox {
         format!("{database} on {}:{}", options.get_host(), options.get_port())
     }
 
+    fn host(&self) -> Option<(String, u16)> {
+        let options = self.pool().connect_options();
+        Some((options.get_host().to_owned(), options.get_port()))
+    }
+
     async fn location(&self) -> Result<String, StoreError> {
         Ok(format!("the schema {}", self.schema().await?))
     }

@@ -8,10 +8,13 @@ use crate::error::CliError;
 use crate::{exit, output};
 
 #[derive(Clone, Copy)]
-pub(super) enum Area {
+pub(crate) enum Area {
     Broker,
     Database,
     Retention,
+    Original,
+    Connector,
+    Copy,
 }
 
 impl Area {
@@ -20,12 +23,15 @@ impl Area {
             Self::Broker => "broker",
             Self::Database => "database",
             Self::Retention => "retention",
+            Self::Original => "original",
+            Self::Connector => "connector",
+            Self::Copy => "copy",
         }
     }
 }
 
 #[derive(Default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     findings: Vec<(Area, Finding)>,
     /// Whether a server could not be checked at all.
     is_incomplete: bool,
@@ -33,7 +39,7 @@ pub(super) struct Report {
 
 impl Report {
     /// Skips a finding that is already listed. A queue file and an SQLite database both report the library that they share.
-    pub(super) fn add(&mut self, area: Area, findings: impl IntoIterator<Item = Finding>) {
+    pub(crate) fn add(&mut self, area: Area, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
             if self.findings.iter().all(|(_, listed)| *listed != finding) {
                 self.findings.push((area, finding));
@@ -64,7 +70,7 @@ impl Report {
     }
 
     /// Returns the exit code.
-    pub(super) fn print(mut self, as_json: bool) -> u8 {
+    pub(crate) fn print(mut self, as_json: bool) -> u8 {
         self.findings.sort_by_key(|(_, finding)| Level::of(finding));
         let count = |level| self.findings.iter().filter(|(_, finding)| Level::of(finding) == level).count();
         let [errors, risks, warnings, unchecked] =

@@ -12,6 +12,9 @@ use crate::json::object::{Object, WHITESPACE};
 /// The schemas of several hundred tables.
 const MAX_CACHED_BYTES: usize = 4 << 20;
 
+/// Debezium reads PostgreSQL's negative scales as unsigned, so it writes the values of `numeric(5,-2)` with the scale 2046.
+const MAX_STATED_SCALE: i32 = 2047;
+
 /// How a value is represented. A second has 10 to the power of a time's `u8` units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Type {
@@ -112,7 +115,7 @@ pub(crate) fn logical_type(name: &str, json: &Value) -> Option<Type> {
     let parameter = |name| crate::json::scalar(&json["parameters"][name].to_string())?.parse::<i32>().ok();
     Some(match name.strip_prefix("io.debezium.").unwrap_or(name) {
         "org.apache.kafka.connect.data.Decimal" | "decimal" => {
-            Type::Decimal(parameter("scale").filter(|scale| (-MAX_SCALE..=MAX_SCALE).contains(scale)))
+            Type::Decimal(parameter("scale").filter(|scale| (-MAX_SCALE..=MAX_STATED_SCALE).contains(scale)))
         }
         "data.VariableScaleDecimal" | "big-decimal" => Type::Decimal(None),
         "time.Date" | "org.apache.kafka.connect.data.Date" | "date" => Type::Date,

@@ -44,6 +44,13 @@ pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<
                 table.quoted
             ));
         }
+        if dependencies.has_deferrable_key {
+            output::warn(format!(
+                "warning: the primary key of {} is deferrable; if the original's is too, an update of several keys loses rows, so \
+                 run `aftercommit mirror check`",
+                table.quoted
+            ));
+        }
         match dependencies.cascading {
             // Tables are mirrored independently, so a parent's delete can arrive after the rows of its successor.
             Some(name) => Err(MirrorError::Mismatch(format!(
@@ -70,7 +77,7 @@ pub(crate) async fn scope<S: MirrorStore>(store: &S, subscription: &Subscription
     const ADVICE: &str =
         "run `aftercommit migrate`, and grant SELECT, INSERT, UPDATE and DELETE on that table";
     let table = store.records_table().await.map_err(CliError::context_or(FAILED, ADVICE))?;
-    Ok(Scope { table, consumer: subscription.consumer.to_string(), source: subscription.source.clone() })
+    Ok(Scope { table, consumer: subscription.consumer.clone(), source: subscription.source.clone() })
 }
 
 /// Returns warnings of what would stop a mirror of these events, or make it differ from its original.
@@ -99,7 +106,8 @@ pub(super) fn converter_warning(mirror: &Mirror, event: &Event) -> Option<String
         event.after.iter().find(|it| it.may_be_replaced_null() && mirror.column_name(&it.name).is_some())?;
     Some(format!(
         "the field {} of {} has its default value, which Kafka Connect also writes in place of NULL; check that the connector \
-         sets value.converter.replace.null.with.default=false",
+         sets value.converter.replace.null.with.default=false (for Confluent's Avro converter, \
+         value.converter.ignore.default.for.nullables=true), and if it flattens rows, transforms.NAME.replace.null.with.default=false",
         inert(&field.name),
         mirror.table
     ))

@@ -3,6 +3,7 @@
 mod infer;
 mod notation;
 mod placeholder;
+pub(super) mod printed;
 mod temporal;
 #[cfg(test)]
 mod tests;
@@ -133,7 +134,7 @@ impl Context<'_> {
                 let text = text(json)?;
                 number(&text).unwrap_or_else(|| Datum::Text(text.into_owned()))
             }
-            Type::Json | Type::Map if self.type_name() == "hstore" => {
+            Type::Json | Type::Map if self.column.type_name() == "hstore" => {
                 Datum::Text(notation::hstore(&written())?)
             }
             Type::Text if kind == Kind::Bytes => Datum::Bytes(text(json)?.into_owned().into_bytes()),
@@ -154,12 +155,22 @@ impl Context<'_> {
         })
     }
 
-    /// With `include.unknown.datatypes`, a type that the connector does not know arrives as the bytes of its text.
+    /// With `include.unknown.datatypes`, a type that the connector does not know arrives as the bytes of its text. So does each
+    /// element in an array of a domain.
     fn bytes(&self, bytes: Vec<u8>) -> Option<Datum> {
-        match (self.column.kind, self.database) {
-            (Kind::Other, DatabaseKind::Postgres) => String::from_utf8(bytes).ok().map(Datum::Text),
-            _ => Some(Datum::Bytes(bytes)),
+        let kind = self.column.kind;
+        let is_unknown = kind == Kind::Other || self.column.is_domain_array();
+        if self.database != DatabaseKind::Postgres || !is_unknown {
+            return Some(Datum::Bytes(bytes));
         }
+        let text = String::from_utf8(bytes).ok()?;
+        let value = match kind {
+            Kind::Boolean | Kind::Bytes | Kind::Date | Kind::Timestamp { .. } | Kind::Instant { .. } => {
+                printed::scalar(&text, kind)
+            }
+            _ => None,
+        };
+        Some(value.unwrap_or(Datum::Text(text)))
     }
 
     fn bit_length(&self, declared: Option<u32>) -> Result<u32, String> {
@@ -172,11 +183,6 @@ impl Context<'_> {
             let fix = self.fix("bits");
             format!("the event lacks the length of a varying bit string; exclude the field, or to copy it without leading zeros, {fix}")
         })
-    }
-
-    /// The column's type without its schema, modifiers and dimensions.
-    fn type_name(&self) -> &str {
-        self.column.family.rsplit('.').next().unwrap_or_default()
     }
 
     fn fix(&self, type_name: &str) -> String {

@@ -10,7 +10,7 @@ mod times;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 use serde_json::value::RawValue;
 
-pub(super) use self::number::Decimal;
+pub(super) use self::number::{Decimal, integer_range};
 use super::datum::Datum;
 use super::table::{Affinity, Column, Kind};
 
@@ -98,9 +98,7 @@ fn text(mut value: String, column: &Column, database: DatabaseKind) -> Result<St
         );
     }
     match column.family.as_str() {
-        "char" | "character" if !column.mentions(&["varying"]) => {
-            value.truncate(value.trim_end_matches(' ').len())
-        }
+        _ if column.is_padded() => value.truncate(value.trim_end_matches(' ').len()),
         "uuid" => value.make_ascii_lowercase(),
         "name" => at_most(value.len(), Some(63), "bytes")?,
         "\"char\"" => at_most(value.len(), Some(1), "bytes")?,

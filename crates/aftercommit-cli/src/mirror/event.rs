@@ -40,9 +40,25 @@ pub(crate) enum Operation {
     Other,
 }
 
+/// Why the connector published an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The first row of a snapshot, during which the connector reads no changes.
+    SnapshotStart,
+    /// A later row of such a snapshot.
+    Snapshot,
+    /// An update or delete, so the row existed before.
+    Modification,
+    /// An insert, a row of an incremental snapshot, or an event that does not say.
+    Other,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) operation: Operation,
+    pub(super) cause: Cause,
+    /// The kind of connector, such as `postgresql`.
+    pub(super) connector: Option<SmolStr>,
     /// Also the row of a flattened delete. It only identifies a row, so an upsert whose message has a key omits it.
     pub(crate) before: Vec<Field>,
     pub(crate) after: Vec<Field>,
@@ -52,6 +68,10 @@ pub(crate) struct Event {
     pub(crate) other_key: Vec<Field>,
     /// The original's name, after its schema or else its database.
     pub(crate) table: Option<String>,
+    /// The original's database, unless [`table`](Self::table) starts with it.
+    pub(super) database: Option<SmolStr>,
+    /// The connector's `topic.prefix`, which identifies the original's server.
+    pub(super) server: Option<SmolStr>,
     /// What tells the keys of different tables apart: the routing field, or else the name of the key's schema.
     pub(crate) key_name: Option<String>,
     /// When the original changed, in milliseconds since 1970.
@@ -115,11 +135,15 @@ impl Parser {
         };
         let mut event = Event {
             operation: Operation::Tombstone,
+            cause: Cause::Modification,
+            connector: None,
             before: Vec::new(),
             after: Vec::new(),
             other_key: self.other_key(message, key.as_deref().unwrap_or_default()).unwrap_or_default(),
             key,
             table: None,
+            database: None,
+            server: None,
             key_name,
             time: None,
             log_position: None,
@@ -142,13 +166,12 @@ impl Parser {
         };
         let source = object.get("source").and_then(|json| object.take(json).ok()).unwrap_or_default();
         let is_envelope = is_envelope(&object, &source, schema.as_deref());
-        let connector = if is_envelope { source.text("connector") } else { object.text("__connector") };
         if is_envelope {
             event.read_envelope(object, &source, schema.as_deref())?;
         } else {
             event.read_row(object, self.operation_header(message), schema.as_deref())?;
         }
-        let is_from_mysql = connector.map(|name| matches!(&*name, "mysql" | "mariadb"));
+        let is_from_mysql = event.connector.as_deref().map(|name| matches!(name, "mysql" | "mariadb"));
         let rows =
             [&mut event.before, &mut event.after, &mut event.other_key].into_iter().chain(&mut event.key);
         rows.flatten().for_each(|field| field.is_from_mysql = is_from_mysql);
@@ -239,7 +262,8 @@ impl Event {
         source: &Object<'_>,
         schema: Option<&Schema>,
     ) -> Result<(), String> {
-        self.operation = operation(&envelope.text("op").ok_or_else(|| not_an_event("it has no `op`"))?)?;
+        let code = envelope.text("op").ok_or_else(|| not_an_event("it has no `op`"))?;
+        self.operation = operation(&code)?;
         let mut row = |name: &str, is_used: bool| {
             let Some(json) = envelope.get(name) else { return Ok(Vec::new()) };
             let schema = schema.and_then(|it| it.fields.get(name)).map(Arc::as_ref);
@@ -257,7 +281,7 @@ impl Event {
         }
         let binlog = || Some((source.text("file")?.rsplit('.').next()?.parse().ok()?, source.number("pos")?));
         self.log_position = source.number("lsn").map(|lsn| (0, lsn)).or_else(binlog);
-        self.table = table(|name| source.text(name));
+        self.read_source(Some(&code), |name| source.text(name));
         self.time = source.number("ts_ms");
         Ok(())
     }
@@ -268,16 +292,14 @@ impl Event {
         header: Option<Cow<'_, str>>,
         schema: Option<&Schema>,
     ) -> Result<(), String> {
-        self.operation = match row.text("__op").or(header) {
-            _ if row.text("__deleted").is_some_and(|it| it == "true") => Operation::Delete,
-            Some(code) => operation(&code)?,
-            None => Operation::Upsert,
-        };
-        if row.members.iter().any(|(name, _)| name.starts_with("__")) {
-            self.table = table(|name| {
-                row.text(&format!("__{name}")).or_else(|| row.text(&format!("__source_{name}")))
-            });
-        }
+        let is_deleted = row.text("__deleted").is_some_and(|it| it == "true");
+        let code = if is_deleted { Some("d".into()) } else { row.text("__op").or(header) };
+        self.operation = code.as_deref().map_or(Ok(Operation::Upsert), operation)?;
+        let has_metadata = row.members.iter().any(|(name, _)| name.starts_with("__"));
+        self.read_source(code.as_deref(), |name| {
+            let row = Some(&row).filter(|_| has_metadata)?;
+            row.text(&format!("__{name}")).or_else(|| row.text(&format!("__source_{name}")))
+        });
         row.members.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));
         match self.operation {
             Operation::Delete => self.before = fields(row, schema),
@@ -285,6 +307,29 @@ impl Event {
             _ => self.after = fields(row, schema),
         }
         Ok(())
+    }
+
+    /// `code` is the event's `op`, and `source` reads a member of its `source`.
+    fn read_source<'a>(&mut self, code: Option<&str>, source: impl Fn(&str) -> Option<Cow<'a, str>>) {
+        self.cause = match (code, source("snapshot").as_deref()) {
+            (Some("u" | "d"), _) => Cause::Modification,
+            (Some("r") | None, Some("first" | "first_in_data_collection")) => Cause::SnapshotStart,
+            (Some("r") | None, Some("true" | "last" | "last_in_data_collection")) => Cause::Snapshot,
+            _ => Cause::Other,
+        };
+        self.connector = source("connector").map(SmolStr::new);
+        let Some(table) = source("table") else { return };
+        let schema = source("schema");
+        let database = source("db");
+        let parent = schema.as_ref().or(database.as_ref());
+        self.table = Some(parent.map_or_else(|| table.to_string(), |it| [it, ".", &table].concat()));
+        self.database = schema.and(database).map(SmolStr::new);
+        self.server = source("name").map(SmolStr::new);
+    }
+
+    /// The names of its table from the shortest to the longest, such as `public.t`, `shop.public.t` and `eu.shop.public.t`.
+    pub(super) fn table_names(&self) -> Vec<String> {
+        qualified_names(self.table.as_deref(), [&self.database, &self.server])
     }
 }
 
@@ -306,14 +351,13 @@ fn is_envelope(object: &Object<'_>, source: &Object<'_>, schema: Option<&Schema>
     }
 }
 
-/// `source` reads a member of the event's `source`.
-fn table<'a>(source: impl Fn(&str) -> Option<Cow<'a, str>>) -> Option<String> {
-    let table = source("table")?;
-    Some(
-        source("schema")
-            .or_else(|| source("db"))
-            .map_or_else(|| table.to_string(), |it| [&it, ".", &table].concat()),
-    )
+/// The table's name, and that name after each further parent that is known.
+pub(super) fn qualified_names(table: Option<&str>, parents: [&Option<SmolStr>; 2]) -> Vec<String> {
+    let mut names = Vec::from_iter(table.map(str::to_owned));
+    for parent in parents.into_iter().flatten() {
+        names.extend(names.last().map(|name| format!("{parent}.{name}")));
+    }
+    names
 }
 
 /// `add.fields=source.lsn` gives `__source_lsn`.

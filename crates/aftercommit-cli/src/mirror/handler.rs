@@ -8,7 +8,9 @@ use aftercommit::{BatchHandler, Consumer, Converter, Failure, FailureClass, Hand
 use async_trait::async_trait;
 
 use super::check::converter_warning;
+use super::error::MirrorError;
 use super::event::{Event, Operation, Parser};
+use super::history::{Retained, millis};
 use super::records::Scope;
 use super::state::{PARTITION, State, digest};
 use super::writer::{Received, Writer};
@@ -18,6 +20,9 @@ use crate::output;
 
 /// The prefix of an id that is derived from the content of a message.
 const DIGEST_ID: &str = "mirror-digest:";
+
+const KEYLESS: &str = "the event has no key, so the original may have equal rows, of which the copy would keep one; give the original \
+    a primary key and rebuild the copy, or if the copy's primary key is unique there, set allow_keyless = true in the config file";
 
 /// How a broker orders a source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +52,11 @@ impl Layout {
         };
         [PARTITION, number.unwrap_or("0")].concat()
     }
+
+    fn offset(self, origin: &Origin) -> Option<u64> {
+        let position = origin.position.as_ref().filter(|_| self == Self::Partitions(0))?;
+        position.split(['/', ':']).nth(1)?.parse().ok()
+    }
 }
 
 pub(crate) struct MirrorHandler<S> {
@@ -54,6 +64,7 @@ pub(crate) struct MirrorHandler<S> {
     mirror: Mirror,
     scope: Scope,
     layout: Layout,
+    retained: Retained,
     decoder: Decoder,
     parser: Parser,
     has_warned: AtomicBool,
@@ -62,8 +73,22 @@ pub(crate) struct MirrorHandler<S> {
 impl<S: MirrorStore> MirrorHandler<S> {
     /// `product` names the broker.
     pub(crate) fn new(store: S, mirror: Mirror, scope: Scope, decoder: Decoder, product: &str) -> Self {
-        let (layout, parser) = (Layout::of(product), Parser::new(decoder.clone()));
-        Self { store, mirror, scope, layout, decoder, parser, has_warned: false.into() }
+        let layout = Layout::of(product);
+        let parser = Parser::new(decoder.clone());
+        Self {
+            store,
+            mirror,
+            scope,
+            layout,
+            retained: Retained::default(),
+            decoder,
+            parser,
+            has_warned: false.into(),
+        }
+    }
+
+    pub(crate) fn with_history(self, retained: Retained) -> Self {
+        Self { retained, ..self }
     }
 
     /// Creates a consumer whose ordering key is the partition.
@@ -82,6 +107,17 @@ impl<S: MirrorStore> MirrorHandler<S> {
             .key_version("mirror");
         // A converter costs a copy of each message.
         if schemas.0.has_registry() { consumer.converter(schemas) } else { consumer }
+    }
+
+    /// Whether the event is from a table without a primary key, whose equal rows the copy would merge.
+    ///
+    /// Elsewhere than in partitions, Debezium sends no keys for any table. Nor need `publish`, whose messages have ids of their own.
+    fn is_keyless(&self, message: &Message, event: &Event) -> bool {
+        let is_change =
+            matches!(event.operation, Operation::Upsert | Operation::Delete) && !self.mirror.skips(event);
+        let lacks_key = event.key.as_ref().is_ok_and(Vec::is_empty);
+        let has_position_as_id = || message.id == message.resolved_id().map(|id| id.to_string().into());
+        lacks_key && is_change && matches!(self.layout, Layout::Partitions(_)) && has_position_as_id()
     }
 
     fn event(&self, message: &Message) -> Result<Arc<Event>, Failure> {
@@ -118,16 +154,27 @@ impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
         let mut events = Vec::with_capacity(messages.len());
         for message in messages {
             let event = self.event(message)?;
+            if !self.mirror.allows_keyless && self.is_keyless(message, &event) {
+                break;
+            }
             let partition = match (self.layout, event.operation) {
                 // It has no row's key, and so no order relative to any row.
                 (Layout::Keys, Operation::Truncate) => format!("{PARTITION}truncations"),
                 (layout, _) => layout.partition(&message.origin),
             };
-            events.push(Received { event, partition, key: message.key.as_deref() });
+            events.push(Received {
+                offset: self.layout.offset(&message.origin),
+                published_at: message.published_at.map(millis),
+                ..Received::new(event, partition, message.key.as_deref())
+            });
         }
         let applied = async {
+            if events.is_empty() {
+                return Err(MirrorError::Mismatch(KEYLESS.to_owned()));
+            }
             let mut writer =
                 Writer::begin(&self.store, db, &self.mirror, State::new(Some(&self.scope))).await?;
+            writer.retained = self.retained;
             let count = writer.apply(&events).await?;
             writer.finish().await.map(|()| vec![Handled::Applied; count])
         };

@@ -1,11 +1,13 @@
-//! Retries and reports a mirror's deferred rows, whether or not events arrive, and expires its key changes.
+//! Retries and reports a mirror's deferred rows, whether or not events arrive. It also reports gaps and expires key changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit::Health;
-use aftercommit::core::{BoxError, ConsumerName, Signal, inert};
+use aftercommit::core::facts::Loss;
+use aftercommit::core::{BoxError, Fault, Signal, StoreError, inert};
 use aftercommit::inbox::Session as _;
+use aftercommit::inbox::control::ConsumerControl;
 use aftercommit_diagnostics::describe;
 use metrics::gauge;
 use time::OffsetDateTime;
@@ -13,16 +15,18 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::history::{Retained, STARTED_LATE};
 use super::records::{MAX_RECORDS, Scope};
-use super::state::{Deferred, KEY_CHANGE, PARTITION, Partition, State, parse};
+use super::state::{KEY_CHANGE, OVERFLOW, PARTITION, Partition, State, parse};
 use super::writer::Writer;
 use super::{Mirror, MirrorStore};
+use crate::error::CliError;
 use crate::output;
 
 const DEFERRED_ROWS: &str = "aftercommit_mirror_deferred_rows";
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const MAX_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
 
 /// For a server that stops responding without closing the connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,8 +34,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// For a retry or an expiry, which can concern many rows.
 const DEADLINE: Duration = Duration::from_mins(5);
 
-/// A retry locks its partitions, so the next waits this many times as long as it took.
+/// A retry locks its partitions, so after one that wrote nothing, the next waits this many times as long as it took.
 const IDLE_FACTOR: u32 = 4;
+
+/// The records of the overflow that each retry includes.
+const PAGE: usize = if cfg!(test) { 1 } else { MAX_RECORDS };
+
+/// The size of the largest overflow that is loaded at once, to write rows that exchange their values.
+const MAX_TOGETHER_BYTES: usize = 32 << 20;
 
 /// Partitions are usually not this far apart.
 const UNREADY_AFTER_SECONDS: i64 = 5;
@@ -39,6 +49,23 @@ const UNREADY_AFTER_SECONDS: i64 = 5;
 /// It has to outlast the lag between two partitions, and between an event and its resend.
 const KEY_CHANGE_RETENTION: Duration = Duration::from_hours(30 * 24);
 const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Each partition's record, with its name.
+type Partitions = Vec<(String, Partition)>;
+
+/// How far the retries have come through the overflow.
+#[derive(Default)]
+pub(super) struct Pass {
+    last: String,
+    /// The records so far, up to [`MAX_TOGETHER_BYTES`].
+    names: BTreeSet<String>,
+    bytes: usize,
+}
+
+enum Attempt {
+    Each,
+    Together,
+}
 
 pub(crate) struct Maintenance<S> {
     store: S,
@@ -53,32 +80,86 @@ impl<S: MirrorStore> Maintenance<S> {
         Self { store, mirror, scope, signal }
     }
 
+    /// Reports a gap if the mirror is new and cannot read its source's first events.
+    pub(crate) async fn check_start(&self, retained: Retained) -> Result<(), CliError> {
+        if !retained.has_gap_at_start() {
+            return Ok(());
+        }
+        let records = self.store.page(&self.scope, PARTITION, "", 1).await;
+        if records.map_err(CliError::context("failed to read inbox_mirror"))?.is_empty() {
+            self.report_gap(STARTED_LATE).await.map_err(CliError::context("failed to record a gap"))?;
+        }
+        Ok(())
+    }
+
     /// Runs until `stop`, which does not interrupt a transaction.
     pub(crate) async fn run(&self, consumer: &Health, stop: &CancellationToken) {
         let mut next_expiry = Instant::now() + EXPIRY_INTERVAL;
-        while let Some(deferred) = stop.run_until_cancelled(self.deferred()).await {
+        let mut pass = Pass::default();
+        while let Some(mut partitions) = stop.run_until_cancelled(self.partitions()).await {
             let began = Instant::now();
-            let deferred = match deferred {
-                Ok(rows) if rows.is_empty() && began >= next_expiry => {
-                    next_expiry = began + EXPIRY_INTERVAL;
-                    self.expire(KEY_CHANGE_RETENTION).await.map(|()| rows)
-                }
-                Ok(rows) if !rows.is_empty() && !consumer.is_paused() => {
-                    // A lane's locks can prevent it. That matters only if rows stay deferred, which is reported.
-                    if let Err(error) = self.retry(rows.into_iter().map(|(name, _)| name).collect()).await {
-                        tracing::warn!(error = %inert(describe(&*error)), "failed to retry the deferred rows");
+            let known = partitions.as_deref().unwrap_or_default();
+            if let Err(error) = self.report_gaps(known).await {
+                tracing::warn!(error = %inert(describe(&*error)), "failed to record a gap; retrying");
+            }
+            let has_deferred = known.iter().any(|(_, it)| it.deferred_count() > 0);
+            let mut written = 0;
+            if has_deferred && !consumer.is_paused() {
+                // A lane's locks can prevent it. That matters only if rows stay deferred, which is reported.
+                match self.retry(known, &mut pass).await {
+                    Ok(count) => written = count,
+                    Err(error) => {
+                        tracing::warn!(error = %inert(describe(&*error)), "failed to retry the deferred rows")
                     }
-                    self.deferred().await
                 }
-                other => other,
-            };
-            self.report(match deferred {
-                Ok(rows) => self.overdue(&rows),
+                partitions = self.partitions().await;
+            } else if !has_deferred && began >= next_expiry {
+                next_expiry = began + EXPIRY_INTERVAL;
+                partitions = self.expire(KEY_CHANGE_RETENTION).await.and(partitions);
+            }
+            self.report(match partitions {
+                Ok(partitions) => self.overdue(&partitions),
                 Err(error) => Some(format!("failed to use inbox_mirror: {}", describe(&*error))),
             });
-            stop.run_until_cancelled(sleep((began.elapsed() * IDLE_FACTOR).clamp(INTERVAL, MAX_INTERVAL)))
-                .await;
+            let idle = (began.elapsed() * IDLE_FACTOR).clamp(INTERVAL, MAX_INTERVAL);
+            // Other rows may have waited for those that were written.
+            let pause = if written > 0 { began.elapsed().min(idle) } else { idle };
+            stop.run_until_cancelled(sleep(pause)).await;
         }
+    }
+
+    /// Moves the gaps that were committed with their events to the status.
+    async fn report_gaps(&self, partitions: &[(String, Partition)]) -> Result<(), BoxError> {
+        for (name, partition) in partitions {
+            let Some(gap) = &partition.progress.gap else { continue };
+            self.report_gap(gap).await?;
+            let mut session = self.begin().await?;
+            let cleared = async {
+                let mut state = State::new(Some(&self.scope));
+                state.lock_partitions::<S>(session.connection(), [name.clone()].into()).await?;
+                state.partition(name).progress.gap.take_if(|it| it == gap);
+                state.save::<S>(session.connection()).await
+            };
+            let cleared = timeout(DEADLINE, cleared).await;
+            self.finish(session, cleared).await?;
+        }
+        Ok(())
+    }
+
+    async fn report_gap(&self, gap: &str) -> Result<(), StoreError> {
+        let control = self.store.consumer_control();
+        if let Some(facts) = control.as_deref().and_then(ConsumerControl::facts) {
+            match facts.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await {
+                // Startup has warned that this role cannot record the status.
+                Err(error) if error.fault() == Fault::Schema => {}
+                recorded => recorded?,
+            }
+        }
+        let table = &self.mirror.table;
+        output::warn(format!(
+            "warning: {table} may differ from its original: {gap}; run `aftercommit mirror verify`"
+        ));
+        Ok(())
     }
 
     /// Deletes the key changes that are older than `age`.
@@ -86,29 +167,68 @@ impl<S: MirrorStore> Maintenance<S> {
         let expired = timeout(DEADLINE, self.store.expired(&self.scope, KEY_CHANGE, age)).await??;
         for names in expired.chunks(MAX_RECORDS) {
             let mut session = self.begin().await?;
-            let deleted = timeout(DEADLINE, S::expire(session.connection(), &self.scope, names, age)).await;
+            let deleted =
+                timeout(DEADLINE, S::remove(session.connection(), &self.scope, names, Some(age))).await;
             self.finish(session, deleted).await?;
         }
         Ok(())
     }
 
-    /// Each deferred row, with its partition.
-    pub(super) async fn deferred(&self) -> Result<Vec<(String, Deferred)>, BoxError> {
+    pub(super) async fn partitions(&self) -> Result<Partitions, BoxError> {
         let mut all = Vec::new();
         for record in timeout(READ_TIMEOUT, self.store.list(&self.scope, PARTITION)).await?? {
-            let partition: Partition = parse(&record)?.unwrap_or_default();
-            all.extend(partition.deferred.into_iter().map(|it| (record.0.clone(), it)));
+            let partition = parse(&record)?.unwrap_or_default();
+            all.push((record.0, partition));
         }
         Ok(all)
     }
 
-    /// Returns the number of rows that it wrote.
-    pub(super) async fn retry(&self, partitions: BTreeSet<String>) -> Result<usize, BoxError> {
+    /// Retries the changes in the partitions' own records and in the next page of the overflow. Returns the number that it wrote.
+    pub(super) async fn retry(
+        &self,
+        partitions: &[(String, Partition)],
+        pass: &mut Pass,
+    ) -> Result<usize, BoxError> {
+        let waiting = partitions.iter().filter(|(_, it)| it.deferred_count() > 0);
+        let waiting = BTreeSet::from_iter(waiting.map(|(name, _)| name.clone()));
+        let mut page = Vec::new();
+        if partitions.iter().any(|(_, it)| it.overflow > 0) {
+            page = timeout(READ_TIMEOUT, self.store.page(&self.scope, OVERFLOW, &pass.last, PAGE)).await??;
+        }
+        let is_last_page = page.len() < PAGE;
+        pass.bytes += page.iter().map(|(_, value)| value.len()).sum::<usize>();
+        let names = BTreeSet::from_iter(page.into_iter().map(|(name, _)| name));
+        pass.last = names.last().cloned().unwrap_or_default();
+        if pass.bytes <= MAX_TOGETHER_BYTES {
+            pass.names.extend(names.iter().cloned());
+        }
+        let has_earlier_pages = pass.names.len() > names.len();
+        let mut written = self.write_deferred(waiting.clone(), names, Attempt::Each).await?;
+        if is_last_page {
+            let all = std::mem::take(pass).names;
+            if has_earlier_pages {
+                written += self.write_deferred(waiting, all, Attempt::Together).await?;
+            }
+        }
+        Ok(written)
+    }
+
+    async fn write_deferred(
+        &self,
+        partitions: BTreeSet<String>,
+        overflow: BTreeSet<String>,
+        attempt: Attempt,
+    ) -> Result<usize, BoxError> {
         let mut session = self.begin().await?;
         let retried = async {
-            let state = State::new(Some(&self.scope));
-            let mut writer = Writer::begin(&self.store, session.connection(), &self.mirror, state).await?;
-            let count = writer.retry(partitions).await?;
+            let db = session.connection();
+            let mut writer =
+                Writer::begin(&self.store, db, &self.mirror, State::new(Some(&self.scope))).await?;
+            writer.load(partitions, overflow).await?;
+            let count = match attempt {
+                Attempt::Each => writer.retry().await?,
+                Attempt::Together => writer.retry_together().await?,
+            };
             writer.finish().await.map(|()| count)
         };
         let retried = timeout(DEADLINE, retried).await;
@@ -133,17 +253,18 @@ impl<S: MirrorStore> Maintenance<S> {
             return Err(format!("the statements did not finish within {DEADLINE:?}").into());
         };
         if result.is_ok() {
-            session.prove_and_commit(&ConsumerName::new(&self.scope.consumer)?, &[]).await?
+            session.prove_and_commit(&self.scope.consumer, &[]).await?
         } else {
             session.rollback().await?
         }
         result.map_err(Into::into)
     }
 
-    fn overdue(&self, deferred: &[(String, Deferred)]) -> Option<String> {
+    fn overdue(&self, partitions: &[(String, Partition)]) -> Option<String> {
         let Scope { consumer, source, .. } = self.scope.clone();
-        gauge!(DEFERRED_ROWS, "consumer" => consumer, "source" => source).set(deferred.len() as f64);
-        let (_, oldest) = deferred.iter().min_by_key(|(_, it)| it.since)?;
+        let count: usize = partitions.iter().map(|(_, it)| it.deferred_count()).sum();
+        gauge!(DEFERRED_ROWS, "consumer" => consumer.to_string(), "source" => source).set(count as f64);
+        let oldest = partitions.iter().flat_map(|(_, it)| &it.deferred).min_by_key(|it| it.since)?;
         let is_overdue = OffsetDateTime::now_utc().unix_timestamp() - oldest.since >= UNREADY_AFTER_SECONDS;
         is_overdue.then(|| format!("a change is deferred: {}", oldest.reason))
     }

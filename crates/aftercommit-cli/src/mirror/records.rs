@@ -6,6 +6,7 @@ mod tests;
 
 use std::time::Duration;
 
+use aftercommit::core::ConsumerName;
 use aftercommit::inbox::InboxStore;
 use aftercommit::sql::sqlx;
 use async_trait::async_trait;
@@ -18,7 +19,7 @@ pub(super) const MAX_RECORDS: usize = 500;
 pub(crate) struct Scope {
     /// `inbox_mirror`, as SQL writes it.
     pub(crate) table: String,
-    pub(crate) consumer: String,
+    pub(crate) consumer: ConsumerName,
     pub(crate) source: String,
 }
 
@@ -44,14 +45,26 @@ pub(crate) trait Records: InboxStore {
     /// Reads the records whose names have this prefix, without locking them.
     async fn list(&self, scope: &Scope, prefix: &str) -> Result<Vec<Record>, sqlx::Error>;
 
+    /// Like [`list`](Self::list), but only the next `limit` records after the one with this name.
+    async fn page(
+        &self,
+        scope: &Scope,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<Record>, sqlx::Error>;
+
     /// The names with this prefix of the records that were last saved longer ago than `age`.
     async fn expired(&self, scope: &Scope, prefix: &str, age: Duration) -> Result<Vec<String>, sqlx::Error>;
 
-    /// Deletes those that are still that old.
-    async fn expire(
+    /// Deletes these records, or only those that are older than `age`.
+    async fn remove(
         db: &mut Self::Connection,
         scope: &Scope,
         names: &[String],
-        age: Duration,
+        age: Option<Duration>,
     ) -> Result<(), sqlx::Error>;
+
+    /// Deletes the records whose names have this prefix.
+    async fn remove_all(db: &mut Self::Connection, scope: &Scope, prefix: &str) -> Result<(), sqlx::Error>;
 }

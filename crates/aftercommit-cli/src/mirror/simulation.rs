@@ -10,8 +10,9 @@ use aftercommit::{BatchHandler as _, FailureClass, Subscription};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use self::original::{OTHER_TABLE, Original, Workload};
-use super::state::KEY_CHANGE;
+use self::original::{KEYS, OTHER_TABLE, Original, Workload};
+use super::maintenance::Pass;
+use super::state::{Deferred, KEY_CHANGE, OVERFLOW, parse};
 use super::{Maintenance, Mirror, MirrorHandler, MirrorStore, scope};
 use crate::mapping::Decoder;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
@@ -72,10 +73,9 @@ async fn mirror<S: MirrorStore>(
     let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
     let start = |mirror| MirrorHandler::new(store.clone(), mirror, scope.clone(), Decoder::new(1), "kafka");
     let mut handler = start(mirror.clone());
-    let retry = async || {
-        let partitions = maintenance.deferred().await.unwrap().into_iter().map(|(name, _)| name);
-        maintenance.retry(partitions.collect()).await.unwrap()
-    };
+    let mut pass = Pass::default();
+    let mut retry =
+        async || maintenance.retry(&maintenance.partitions().await.unwrap(), &mut pass).await.unwrap();
     let (events, mut done) = (original.deliveries(random), 0);
     while done < events.len() {
         let size = [1, 3, 10, 50][random.random_range(0..4)];
@@ -111,12 +111,23 @@ async fn mirror<S: MirrorStore>(
             retry().await;
         }
     }
-    while retry().await > 0 {}
+    // Until two passes through the largest possible overflow have written nothing.
+    let mut idle = 0;
+    while idle < 2 * KEYS
+        && maintenance.partitions().await.unwrap().iter().any(|(_, it)| it.deferred_count() > 0)
+    {
+        idle = if retry().await > 0 { 0 } else { idle + 1 };
+    }
     assert_eq!(mirror.exclude_tables.is_empty(), events.iter().all(|it| !it.is_other), "seed {seed}");
     let expired = store.expired(&scope, KEY_CHANGE, Duration::ZERO).await.unwrap();
     maintenance.expire(Duration::ZERO).await.unwrap();
     assert!(store.list(&scope, KEY_CHANGE).await.unwrap().iter().all(|(name, _)| !expired.contains(name)));
-    Some(maintenance.deferred().await.unwrap().into_iter().map(|(_, it)| it.change.key.concat()).collect())
+    let partitions = maintenance.partitions().await.unwrap();
+    let overflow = store.list(&scope, OVERFLOW).await.unwrap();
+    assert_eq!(partitions.iter().map(|(_, it)| it.overflow).sum::<usize>(), overflow.len(), "seed {seed}");
+    let overflow = overflow.iter().map(|record| parse::<Deferred>(record).unwrap().unwrap());
+    let deferred = partitions.into_iter().flat_map(|(_, it)| it.deferred).chain(overflow);
+    Some(deferred.map(|it| it.change.key.concat()).collect())
 }
 
 macro_rules! query {

@@ -10,14 +10,19 @@ use smol_str::SmolStr;
 
 use super::change::{Change, Key, Row};
 use super::event::Event;
+use super::history::Progress;
 use super::original::Original;
-use super::records::{Record, Records, Scope};
+use super::records::{MAX_RECORDS, Record, Records, Scope};
 
 /// The prefixes of the records' names.
 pub(super) const PARTITION: &str = "partition:";
 pub(super) const KEY_CHANGE: &str = "key_change:";
+pub(super) const OVERFLOW: &str = "deferred:";
 
-const SOURCE: &str = "source";
+pub(super) const SOURCE: &str = "source";
+
+/// The deferred changes in a partition's own record, which each transaction rewrites. Further ones have a record each.
+const MAX_INLINE: usize = if cfg!(test) { 1 } else { 1000 };
 
 /// Where an event is in the original's log. It orders only a truncation against the events of other partitions: a truncation
 /// locks its table, so no transaction spans it.
@@ -44,7 +49,7 @@ impl Position {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Source {
     #[serde(flatten)]
-    original: Original,
+    pub(super) original: Original,
     /// The names of all partitions' records.
     pub(super) partitions: BTreeSet<String>,
     /// The latest truncation, which a partition inherits with its first event.
@@ -62,8 +67,17 @@ pub(super) struct Partition {
     pub(super) truncation: Option<Position>,
     /// If the last event was a delete, the digest of its message's key.
     pub(super) deleted: Option<String>,
-    /// At most one for each row, in log order.
+    /// At most one for each row. A transaction also has here the overflow that it has [loaded](State::load_overflow).
+    #[serde(alias = "first_deferred")]
     pub(super) deferred: Vec<Deferred>,
+    /// The number of further deferred changes.
+    #[serde(default)]
+    pub(super) overflow: usize,
+    #[serde(default)]
+    pub(super) progress: Progress,
+    /// The names of the fields in the connector's last row.
+    #[serde(default)]
+    pub(super) fields: Vec<SmolStr>,
 }
 
 /// A change that cannot be written before other events are.
@@ -78,6 +92,10 @@ pub(super) struct Deferred {
 impl Partition {
     pub(super) fn deferred_change(&self, key: &Key) -> Option<&Change> {
         self.deferred.iter().map(|it| &it.change).find(|change| change.key == *key)
+    }
+
+    pub(super) const fn deferred_count(&self) -> usize {
+        self.deferred.len() + self.overflow
     }
 
     pub(super) fn skips(&self, position: Position) -> bool {
@@ -148,10 +166,44 @@ impl<'a> State<'a> {
                 known
             } else {
                 let source = self.source::<S>(db).await?;
+                let mut partition = Partition { truncation: source.truncation, ..Partition::default() };
+                partition.progress.awaits_first_event = source.partitions.is_empty();
                 source.partitions.insert(name.clone());
-                Partition { truncation: source.truncation, ..Partition::default() }
+                partition
             };
             self.partitions.insert(name, partition);
+        }
+        Ok(())
+    }
+
+    /// Moves the changes in these [records](overflow_name), if they exist, to their partitions.
+    pub(super) async fn load_overflow<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+        names: BTreeSet<String>,
+    ) -> Result<(), sqlx::Error> {
+        self.lock_partitions::<S>(db, names.iter().map(|name| overflow_partition(name).to_owned()).collect())
+            .await?;
+        for (name, found) in self.lock::<S, Deferred>(db, names).await? {
+            let partition = self.partition(overflow_partition(&name));
+            partition.overflow = partition.overflow.saturating_sub(found.iter().len());
+            partition.deferred.extend(found);
+        }
+        Ok(())
+    }
+
+    /// Drops every deferred change. All partitions must be locked.
+    pub(super) async fn clear_deferred<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+    ) -> Result<(), sqlx::Error> {
+        if let Some(scope) = self.scope.filter(|_| self.partitions.values().any(|it| it.overflow > 0)) {
+            S::remove_all(db, scope, OVERFLOW).await?;
+            self.stored.retain(|name, _| !name.starts_with(OVERFLOW));
+        }
+        for partition in self.partitions.values_mut() {
+            partition.deferred.clear();
+            partition.overflow = 0;
         }
         Ok(())
     }
@@ -206,20 +258,51 @@ impl<'a> State<'a> {
     }
 
     /// Writes the records that have changed.
-    pub(super) async fn save<S: Records>(self, db: &mut S::Connection) -> Result<(), sqlx::Error> {
-        let mut records = vec![record(SOURCE, &self.source)?];
-        for (name, partition) in &self.partitions {
-            records.push(record(name, partition)?);
+    pub(super) async fn save<S: Records>(mut self, db: &mut S::Connection) -> Result<(), sqlx::Error> {
+        let Some(scope) = self.scope else { return Ok(()) };
+        let mut records = Vec::new();
+        if self.stored.contains_key(SOURCE) {
+            records.push(record(SOURCE, &self.source)?);
+        }
+        for (name, partition) in &mut self.partitions {
+            for deferred in partition.deferred.drain(partition.deferred.len().min(MAX_INLINE)..) {
+                records.push(record(&overflow_name(name, &deferred.change.key), &deferred)?);
+                partition.overflow += 1;
+            }
+            records.push(partition_record(name, partition)?);
         }
         for (name, key_change) in &self.key_changes {
             records.push(record(name, key_change)?);
         }
-        records.retain(|(name, value)| self.stored.get(name).is_some_and(|stored| stored != value));
-        match self.scope {
-            Some(scope) if !records.is_empty() => S::save(db, scope, &records).await,
-            _ => Ok(()),
+        records.retain(|(name, value)| self.stored.remove(name).as_ref() != Some(value));
+        if !records.is_empty() {
+            S::save(db, scope, &records).await?;
         }
+        let obsolete = Vec::from_iter(self.stored.into_keys().filter(|name| name.starts_with(OVERFLOW)));
+        for names in obsolete.chunks(MAX_RECORDS) {
+            S::remove(db, scope, names, None).await?;
+        }
+        Ok(())
     }
+}
+
+/// The name of the record for a row's deferred change, if that is not in its partition's.
+pub(super) fn overflow_name(partition: &str, key: &Key) -> String {
+    format!("{OVERFLOW}{partition}:{}", digest(key.iter().map(String::as_bytes)))
+}
+
+fn overflow_partition(name: &str) -> &str {
+    name.trim_start_matches(OVERFLOW).rsplit_once(':').unwrap_or_default().0
+}
+
+/// A release that does not know the overflow would let a row's later changes overtake it. Without `deferred`, it refuses the record.
+fn partition_record(name: &str, partition: &Partition) -> Result<Record, sqlx::Error> {
+    let (name, value) = record(name, partition)?;
+    if partition.overflow == 0 {
+        return Ok((name, value));
+    }
+    // The members before it have no such text, because quotes in strings are escaped.
+    Ok((name, value.replacen(r#","deferred":["#, r#","first_deferred":["#, 1)))
 }
 
 fn record(name: &str, value: &impl Serialize) -> Result<Record, sqlx::Error> {

@@ -43,7 +43,6 @@ pub(crate) struct Column {
     /// The collation under which different keys may compare as equal.
     pub(crate) collation: Option<String>,
     /// PostgreSQL: its type without a domain or modifiers, because an explicit cast to those truncates.
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) cast: String,
     /// PostgreSQL: whether it is `GENERATED ALWAYS AS IDENTITY`, which no update can set.
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
@@ -131,6 +130,23 @@ impl Column {
     /// The length or precision in its type.
     pub(crate) fn size<T: TryFrom<i32>>(&self) -> Option<T> {
         T::try_from(*self.modifiers.first()?).ok()
+    }
+
+    /// Its type without a schema, modifiers and dimensions.
+    pub(crate) fn type_name(&self) -> &str {
+        self.family.rsplit('.').next().unwrap_or_default()
+    }
+
+    /// PostgreSQL: whether its elements are of a domain, of which [`data_type`](Self::data_type) has the base type.
+    pub(crate) fn is_domain_array(&self) -> bool {
+        let declared = self.cast.split([' ', '[']).next().unwrap_or_default();
+        // Without a length, two types have other names.
+        self.is_array && !["", "bpchar", "\"bit\"", &self.family].contains(&&*declared.to_ascii_lowercase())
+    }
+
+    /// Whether it ignores trailing spaces.
+    pub(crate) fn is_padded(&self) -> bool {
+        matches!(self.family.as_str(), "char" | "character") && !self.mentions(&["varying"])
     }
 
     /// Whether its type contains one of these.

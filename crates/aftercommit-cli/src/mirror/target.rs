@@ -4,6 +4,7 @@
 mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
+pub(super) mod reader;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 #[cfg(test)]
@@ -65,6 +66,7 @@ pub(crate) struct Dependencies {
     pub(crate) cascading: Option<String>,
     /// Names a trigger that can change a row as it is written.
     pub(crate) trigger: Option<String>,
+    pub(crate) has_deferrable_key: bool,
 }
 
 #[derive(Clone, Copy)]

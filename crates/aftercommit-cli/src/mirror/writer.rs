@@ -10,14 +10,20 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aftercommit::core::inert;
+use smol_str::SmolStr;
+use time::OffsetDateTime;
+
 use super::change::{Change, combine};
 use super::error::MirrorError;
 use super::event::{Event, Operation};
+use super::history::{Retained, millis};
 use super::original::Original;
-use super::state::{Position, State, digest};
+use super::state::{Position, State, digest, overflow_name};
 use super::table::Table;
 use super::translate::{Action, Translator};
 use super::{Mirror, MirrorStore, statements};
+use crate::output;
 
 /// After this long, the remaining events are left to the next transaction, so that locks are released.
 const TIME_BUDGET: Duration = Duration::from_secs(1);
@@ -28,13 +34,22 @@ pub(crate) struct Received<'a> {
     /// The name of its partition's record.
     pub(crate) partition: String,
     pub(crate) key: Option<&'a [u8]>,
+    /// Its place in a partition that numbers its messages consecutively.
+    pub(super) offset: Option<u64>,
+    /// In milliseconds since 1970.
+    pub(super) published_at: Option<i64>,
+}
+
+impl<'a> Received<'a> {
+    pub(crate) const fn new(event: Arc<Event>, partition: String, key: Option<&'a [u8]>) -> Self {
+        Self { event, partition, key, offset: None, published_at: None }
+    }
 }
 
 struct Step<'a> {
-    partition: &'a str,
+    received: &'a Received<'a>,
     /// See [`Partition::deleted`](super::state::Partition::deleted).
     deleted: Option<String>,
-    event: &'a Event,
     action: Action,
 }
 
@@ -44,6 +59,7 @@ pub(crate) struct Writer<'a, S: MirrorStore> {
     mirror: &'a Mirror,
     table: Table,
     pub(crate) state: State<'a>,
+    pub(super) retained: Retained,
 }
 
 impl<'a, S: MirrorStore> Writer<'a, S> {
@@ -55,7 +71,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         state: State<'a>,
     ) -> Result<Self, MirrorError> {
         let table = super::check::describe::<S>(db, mirror).await?;
-        Ok(Self { store, db, mirror, table, state })
+        Ok(Self { store, db, mirror, table, state, retained: Retained::default() })
     }
 
     /// Saves the state. The caller commits.
@@ -71,6 +87,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         let original =
             self.state.original::<S>(self.db, &Vec::from_iter(events.iter().map(|it| &*it.event))).await?;
         let steps = self.translate(events, original)?;
+        self.load_overflow(&steps).await?;
         // All at once, because lanes that locked them in log order could deadlock.
         let key_changes = BTreeSet::from_iter(steps.iter().filter_map(|step| match &step.action {
             Action::Write { key_change, .. } => key_change.clone(),
@@ -90,7 +107,8 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
             match result {
                 Ok(()) => {
                     let count = run.len().max(1);
-                    steps[done..][..count].iter().for_each(|step| self.record(step));
+                    let now = millis(OffsetDateTime::now_utc());
+                    steps[done..][..count].iter().for_each(|step| self.record(step, now));
                     (done, limit) = (done + count, limit.saturating_mul(2));
                 }
                 Err(error @ MirrorError::Database(_)) => return Err(error),
@@ -112,14 +130,14 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
 
     fn translate<'e>(
         &self,
-        events: &'e [Received<'_>],
+        events: &'e [Received<'e>],
         mut original: Original,
     ) -> Result<Vec<Step<'e>>, MirrorError> {
         let translator = Translator { mirror: self.mirror, table: &self.table };
         let mut last_deleted: HashMap<_, _> =
             self.state.partitions.iter().map(|(name, it)| (name, it.deleted.clone())).collect();
         let mut steps = Vec::with_capacity(events.len());
-        for Received { event, partition, key } in events {
+        for received @ Received { event, partition, key, .. } in events {
             let deleted = (event.operation == Operation::Delete).then(|| digest(*key));
             let previous = last_deleted.insert(partition, deleted.clone()).flatten();
             // After its delete, a tombstone adds nothing, so its key may have any format.
@@ -134,16 +152,28 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
                 action => action?,
             };
             original.record(event, self.mirror);
-            steps.push(Step { partition, deleted, event, action });
+            steps.push(Step { received, deleted, action });
         }
         Ok(steps)
     }
 
+    /// Loads the deferred changes of the steps' rows that are not in their partitions' records.
+    async fn load_overflow(&mut self, steps: &[Step<'_>]) -> Result<(), MirrorError> {
+        let mut names = BTreeSet::new();
+        for Step { received: Received { partition, .. }, action, .. } in steps {
+            let has_overflow = self.state.partitions.get(partition).is_some_and(|it| it.overflow > 0);
+            if has_overflow && let Action::Write { changes, .. } = action {
+                names.extend(changes.iter().map(|change| overflow_name(partition, &change.key)));
+            }
+        }
+        Ok(self.state.load_overflow::<S>(self.db, names).await?)
+    }
+
     /// The changes of a step that needs nothing from the state, and so can be part of a set.
     fn independent<'s>(&self, step: &'s Step<'_>) -> Option<&'s [Change]> {
-        let partition = self.state.partitions.get(step.partition)?;
+        let partition = self.state.partitions.get(&step.received.partition)?;
         match &step.action {
-            Action::Write { .. } if partition.skips(Position::of(step.event)) => Some(&[]),
+            Action::Write { .. } if partition.skips(Position::of(&step.received.event)) => Some(&[]),
             Action::Write { changes, key_change: None } => {
                 changes.iter().all(|it| partition.deferred_change(&it.key).is_none()).then_some(changes)
             }
@@ -151,13 +181,41 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         }
     }
 
-    fn record(&mut self, step: &Step<'_>) {
-        let partition = self.state.partition(step.partition);
+    fn record(&mut self, step: &Step<'_>, now: i64) {
+        let Received { event, partition, .. } = step.received;
+        let partition = self.state.partition(partition);
         partition.deleted.clone_from(&step.deleted);
-        if step.action.writes_row() {
-            partition.newest = partition.newest.max(Some(Position::of(step.event)));
+        partition.progress.pass(step.received, self.retained, now);
+        if !self.mirror.skips(event) {
+            // Each of several merged tables has a snapshot of its own.
+            let has_rows = partition.newest.is_some() && !self.mirror.merges;
+            partition.progress.apply(event.cause, self.retained, has_rows);
         }
-        self.state.original_mut().record(step.event, self.mirror);
+        if step.action.writes_row() {
+            partition.newest = partition.newest.max(Some(Position::of(event)));
+            let fields = event.after.iter().map(|field| &field.name);
+            // Only a connector sends whole rows.
+            if event.connector.is_some() && partition.fields.iter().ne(fields.clone()) {
+                let earlier = std::mem::replace(&mut partition.fields, fields.cloned().collect());
+                self.warn_of_absent_fields(&earlier, event);
+            }
+        }
+        self.state.original_mut().record(event, self.mirror);
+    }
+
+    /// PostgreSQL publishes a generated column only in snapshots. That looks like a dropped column, which must not stop the mirror.
+    fn warn_of_absent_fields(&self, earlier: &[SmolStr], event: &Event) {
+        let column = |field: &str| self.table.column(self.mirror.column_name(field)?);
+        let present = Vec::from_iter(event.after.iter().filter_map(|it| Some(&column(&it.name)?.name)));
+        let columns = earlier.iter().filter_map(|field| column(field));
+        for absent in columns.filter(|it| !it.is_generated && !present.contains(&&it.name)) {
+            output::warn(format!(
+                "warning: the events no longer have a field for {}.{}, which keeps its old values; if the original generates \
+                 that column, generate it in the copy too, and if the original has dropped it, drop it",
+                self.table.quoted,
+                inert(&absent.quoted)
+            ));
+        }
     }
 
     async fn write(&mut self, changes: &[&Change]) -> Result<(), MirrorError> {
@@ -166,13 +224,13 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
 
     async fn apply_one(&mut self, step: &Step<'_>) -> Result<(), MirrorError> {
         let Action::Write { changes, key_change } = &step.action else { return self.truncate(step).await };
-        if self.state.partition(step.partition).skips(Position::of(step.event)) {
+        if self.state.partition(&step.received.partition).skips(Position::of(&step.received.event)) {
             return Ok(());
         }
         for change in changes {
             match key_change {
                 Some(name) => self.change_key(step, change.clone(), name).await?,
-                None => self.write_or_defer(step.partition, change).await?,
+                None => self.write_or_defer(&step.received.partition, change).await?,
             }
         }
         Ok(())
@@ -180,7 +238,8 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
 
     /// A truncation is in one partition, but deletes the rows of all. The others then skip their earlier events.
     async fn truncate(&mut self, step: &Step<'_>) -> Result<(), MirrorError> {
-        let (own, position) = (step.partition, Position::of(step.event));
+        let own = &step.received.partition;
+        let position = Position::of(&step.received.event);
         let names = self.state.source::<S>(self.db).await?.partitions.clone();
         self.state.lock_partitions::<S>(self.db, names).await?;
         let partitions = &mut self.state.partitions;
@@ -201,9 +260,9 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         // A single partition needs only its own order, whatever the positions are.
         let skipped = (partitions.len() > 1).then_some(position);
         for partition in partitions.values_mut() {
-            partition.deferred.clear();
             partition.truncation = skipped;
         }
+        self.state.clear_deferred::<S>(self.db).await?;
         self.state.source::<S>(self.db).await?.truncation = Some(position);
         Ok(())
     }

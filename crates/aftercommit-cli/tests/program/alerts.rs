@@ -41,6 +41,7 @@ alerts!(
     "StatusUnknown" upgrade_without_migration,
     "MessagesDeletedUnread" records_deleted_during_an_outage,
     "SourceReplaced" topic_deleted_under_a_consumer,
+    "MirrorDiffers" copy_is_changed_by_hand,
     "NoInstance" last_instance_leaves,
     "NoRelay" last_relay_leaves,
     "RelaysDisagree" relay_on_another_broker,
@@ -111,6 +112,14 @@ fn topic_deleted_under_a_consumer(site: &mut Site) {
     }
     site.publish("open", 30).until_rows("entries", 40).until_rows("inbox_losses", 1);
     site.follow_runbook().clears();
+}
+
+fn copy_is_changed_by_hand(site: &mut Site) {
+    site.sql("CREATE TABLE s (id int PRIMARY KEY); CREATE TABLE copy (LIKE s INCLUDING ALL); INSERT INTO copy VALUES (1)");
+    site.job.configure("mirror = 'copy'");
+    site.start(&["consume", "--config", "c.toml"]).clears();
+    site.run("mirror verify --config FILE --original URL --wait 1ms").expect(1);
+    site.fires("mirror_differs", "1 surplus").sql("DELETE FROM copy").follow_runbook().clears();
 }
 
 fn last_instance_leaves(site: &mut Site) {

@@ -87,6 +87,16 @@ mod migrate;
     feature = "postgres"
 ))]
 mod mirror;
+#[cfg(all(
+    feature = "config",
+    feature = "console",
+    feature = "endpoints",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "sqlqueue",
+    feature = "sqlite"
+))]
+mod mirror_commands;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
 mod mirror_operation;
 #[cfg(all(

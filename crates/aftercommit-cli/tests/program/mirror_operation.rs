@@ -1,5 +1,7 @@
 //! How a mirror stops, reports and resumes, on each database and broker.
 
+mod overflow;
+
 use std::fs;
 
 use serde_json::{Value, json};
@@ -185,6 +187,56 @@ fn another_table_is_noticed_although_its_event_was_first_and_wrote_no_row() {
         assert!(try_lines(TABLE, "", &lines, 1).contains("the earlier ones are from public.b"));
         assert!(try_lines(TABLE, "exclude_tables = 'public.b'", &lines, 0).contains("write (1)"));
     }
+}
+
+#[test]
+fn same_table_of_another_database_or_server_is_another_table() {
+    let from = |server: &str, database: &str, op| {
+        from_table("t", &account(1, op, 1, "a"))
+            .replace("\"lsn\"", &format!("\"name\":\"{server}\",\"db\":\"{database}\",\"lsn\""))
+    };
+    for (server, database, name, recorded) in [
+        ("eu", "other", "other.public.t", "shop.public.t"),
+        ("us", "shop", "us.shop.public.t", "eu.shop.public.t"),
+    ] {
+        let lines = [from("eu", "shop", "c"), from(server, database, "t")];
+        let expected =
+            format!("pause the mirror: the event is from {name}, but the earlier ones are from {recorded};");
+        assert!(try_lines(TABLE, "", &lines, 1).contains(&expected));
+        let output = try_lines(TABLE, &format!("exclude_tables = '{name}'"), &lines, 0);
+        assert!(output.contains("write (1)") && !output.contains("truncate"), "{output}");
+    }
+}
+
+#[test]
+fn event_of_an_untested_connector_is_refused() {
+    let line = account(1, "c", 1, "a").replace("\"lsn\"", "\"connector\":\"oracle\",\"lsn\"");
+    assert!(
+        try_lines(TABLE, "", &[line], 1)
+            .contains("pause the mirror: the event is from Debezium's oracle connector")
+    );
+}
+
+#[test]
+fn snapshot_after_earlier_events_is_a_loss_until_it_is_acknowledged() {
+    let job = Job::new(None, TABLE, "mirror = 't'");
+    let snapshot = |lsn, mark: &str| {
+        account(lsn, "r", 1, "a").replace("\"lsn\"", &format!("\"snapshot\":\"{mark}\",\"lsn\""))
+    };
+    job.publish([snapshot(1, "first"), account(2, "c", 2, "b"), snapshot(3, "incremental")], &[]);
+    let mut mirror = job.start(&[]);
+    mirror.until_logged("applied 3");
+    assert_eq!(job.rows("SELECT value FROM inbox_mirror WHERE value LIKE '%\"gap\":\"%' UNION SELECT source FROM inbox_losses"), [""; 0]);
+    job.publish([snapshot(4, "first")], &[]);
+    mirror.until_logged("t may differ from its original");
+    assert!(
+        job.home.run(&["status", "--config", "c.toml"]).expect(1).out.contains("a snapshot removes no rows")
+    );
+    mirror.until("the reported gap", |_| {
+        job.rows("SELECT value FROM inbox_mirror WHERE value LIKE '%\"gap\":\"%'").is_empty()
+    });
+    job.home.run(&["status", "acknowledge", "--consumer", "c", "--config", "c.toml"]).expect(0);
+    job.home.run(&["status", "--config", "c.toml"]).expect(0);
 }
 
 #[test]

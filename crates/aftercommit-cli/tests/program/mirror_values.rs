@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use xtask::services::mysql::Flavor;
 
@@ -200,6 +201,27 @@ fn limits_of_nested_domains_apply_on_postgres() {
         let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "try.jsonl"]).expect(1);
         assert_prints(&tried, &["widen the column"]);
     }
+}
+
+/// As Debezium writes `numeric(5,-2)` in its default mode, and an array of a domain.
+#[test]
+fn negative_scales_and_arrays_of_domains_are_copied_on_postgres() {
+    let database = crate::database::Database::new();
+    let schema = "CREATE DOMAIN code AS text; CREATE TABLE t (id int PRIMARY KEY, hundreds numeric(5,-2), codes code[])";
+    let job = Job::new(Some(database.url()), schema, "mirror = 't'");
+    let unscaled = (num_bigint::BigInt::from(10).pow(2046) * 1200_u32).to_signed_bytes_be();
+    let fields = json!([
+        {"field": "hundreds", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2046"}},
+        {"field": "codes", "type": "array", "items": {"type": "bytes"}},
+    ]);
+    let row = json!({"id": 1, "hundreds": BASE64_STANDARD.encode(unscaled), "codes": [BASE64_STANDARD.encode("é")]});
+    fs::write(
+        job.home.path("try.jsonl"),
+        json!({"schema": {"type": "struct", "fields": fields}, "payload": row}).to_string(),
+    )
+    .unwrap();
+    let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "try.jsonl"]).expect(0);
+    assert_prints(&tried, &["hundreds = '1200'", r#"codes = '{"é"}'"#]);
 }
 
 #[test]

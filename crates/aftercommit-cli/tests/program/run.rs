@@ -41,6 +41,7 @@ impl Home {
             "AFTERCOMMIT_BROKER_URL",
             "AFTERCOMMIT_DATABASE_URL",
             "AFTERCOMMIT_WITH_URL",
+            "AFTERCOMMIT_ORIGINAL_URL",
             "AFTERCOMMIT_CONSOLE_CREDENTIALS",
             "AFTERCOMMIT_OPERATOR",
             "XDG_DATA_HOME",

@@ -36,8 +36,8 @@ impl Context<'_> {
         let inferred = match by_shape(json) {
             Type::String => self.of_string(&text(json).unwrap_or_default()),
             Type::Integer | Type::Number => self.of_number(json),
-            Type::Array if matches!(self.type_name(), "vector" | "halfvec") => Ok(Type::Vector),
-            Type::Map => Ok(match (self.temporal(), self.type_name()) {
+            Type::Array if matches!(self.column.type_name(), "vector" | "halfvec") => Ok(Type::Vector),
+            Type::Map => Ok(match (self.temporal(), self.column.type_name()) {
                 (Some(temporal), _) => Type::Structured(temporal),
                 (_, "sparsevec") => Type::SparseVector,
                 (_, name) if name != "hstore" && matches!(kind, Kind::Other | Kind::Bytes) => Type::Geometry,
@@ -57,7 +57,7 @@ impl Context<'_> {
             Kind::Timestamp { .. } => Some(Temporal::Timestamp),
             Kind::Instant { .. } => Some(Temporal::Instant),
             Kind::Interval => Some(Temporal::Interval),
-            Kind::Other if self.type_name() == "time" => Some(Temporal::ZonedTime),
+            Kind::Other if self.column.type_name() == "time" => Some(Temporal::ZonedTime),
             Kind::Time { .. } => Some(Temporal::Time),
             _ => None,
         }
@@ -67,7 +67,7 @@ impl Context<'_> {
         let is_hex = || text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         match self.column.kind {
             // The default of the connector's `money.fraction.digits`.
-            Kind::Decimal { .. } if self.type_name() == "money" => decimal(text, Some(2)),
+            Kind::Decimal { .. } if self.column.type_name() == "money" => decimal(text, Some(2)),
             // SQLite does not enforce a declared scale or precision, but it still describes the original.
             Kind::Decimal { scale } => {
                 let modifiers = &self.column.modifiers;
@@ -77,7 +77,7 @@ impl Context<'_> {
             Kind::Bytes if !text.is_empty() && is_hex() => Err(Doubt("hex or base64", "hex")),
             Kind::Bytes => Ok(Type::Base64),
             Kind::Bits { .. } => Ok(Type::Bits(None)),
-            _ if self.type_name() == "hstore" => Ok(Type::Json),
+            _ if self.column.type_name() == "hstore" => Ok(Type::Json),
             _ => Ok(self.temporal().map_or(Type::Text, Type::Iso)),
         }
     }

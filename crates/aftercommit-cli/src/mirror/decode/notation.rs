@@ -52,7 +52,7 @@ impl Context<'_> {
                 [&srid.unwrap_or(0).to_le_bytes()[..], &with_srid(wkb()?, None)?].concat(),
             ));
         }
-        Some(Datum::Text(match self.type_name() {
+        Some(Datum::Text(match self.column.type_name() {
             "point" => point(value)?,
             "circle" => {
                 format!("<{},{}>", point(&Object::parse(value.get("center")?).ok()?)?, value.text("radius")?)

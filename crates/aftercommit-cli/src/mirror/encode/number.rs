@@ -1,6 +1,7 @@
 //! Numbers and booleans. A floating-point number stands for the shortest decimal that identifies it.
 
 use std::fmt;
+use std::ops::Range;
 
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 
@@ -35,6 +36,11 @@ impl Decimal {
             "" => Self::default(),
             digits => Self { is_negative: text.starts_with('-'), digits: digits.to_owned(), exponent },
         })
+    }
+
+    /// `None` if no database stores it, and its digits could exhaust the memory.
+    pub(crate) fn bounded(self) -> Option<Self> {
+        (self.exponent.unsigned_abs() <= MAX_DIGITS).then_some(self)
     }
 
     fn equals(&self, float: impl fmt::LowerExp) -> bool {
@@ -96,7 +102,7 @@ fn convert(datum: &Datum, column: &Column, database: DatabaseKind) -> Result<Str
         Datum::Bits(bits) => u128::from_str_radix(bits, 2).map_err(|_| mismatch(datum))?.to_string(),
         _ => return Err(mismatch(datum)),
     };
-    let Some(number) = Decimal::parse(&text).filter(|it| it.exponent.unsigned_abs() <= MAX_DIGITS) else {
+    let Some(number) = Decimal::parse(&text).and_then(Decimal::bounded) else {
         let may_be_special =
             !matches!(column.kind, Kind::Integer | Kind::Boolean) && column.family != "money";
         return match (text.as_str(), database) {
@@ -149,22 +155,28 @@ fn shown_by_mysql(value: f64, kind: Kind, scale: i32) -> Option<Decimal> {
     Decimal::parse(&format!("{value:.digits$}")).filter(|_| stored.to_bits() == value.to_bits())
 }
 
-fn integer(text: String, column: &Column, database: DatabaseKind) -> Result<String, String> {
+pub(crate) fn integer_range(column: &Column, database: DatabaseKind) -> Range<i128> {
     let bits = |count: u8| match 1_i128 << count {
         size if database == MySql && column.mentions(&["unsigned"]) => 0..size,
         size => -size / 2..size / 2,
     };
-    let range = match column.family.as_str() {
+    match column.family.as_str() {
         _ if database == Sqlite => bits(64),
-        // MySQL reads one or two digits as a year near 2000.
-        "year" if text == "0" => return Ok("0000".to_owned()),
         "year" => 1901..2156,
         "tinyint" => bits(8),
         "smallint" => bits(16),
         "mediumint" => bits(24),
         "int" | "integer" => bits(32),
         _ => bits(64),
-    };
+    }
+}
+
+fn integer(text: String, column: &Column, database: DatabaseKind) -> Result<String, String> {
+    // MySQL reads one or two digits as a year near 2000.
+    if database == MySql && column.family == "year" && text == "0" {
+        return Ok("0000".to_owned());
+    }
+    let range = integer_range(column, database);
     if text.parse::<i128>().is_ok_and(|value| range.contains(&value)) {
         return Ok(text);
     }

@@ -31,7 +31,7 @@ impl Syntax {
     fn within(&self, Scope { table, consumer, source }: &Scope) -> String {
         format!(
             "FROM {table} WHERE consumer_name = {} AND source = {} AND",
-            self.text(consumer),
+            self.text(consumer.as_str()),
             self.text(source)
         )
     }
@@ -47,16 +47,17 @@ impl Syntax {
         format!("updated_at < {}", (self.seconds_ago)(age.as_secs_f64()))
     }
 
-    fn select(&self, scope: &Scope, value: &str, condition: &str) -> String {
+    fn select(&self, scope: &Scope, value: &str, condition: &str, limit: Option<usize>) -> String {
+        let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         // Without autocommit, the connection would keep its snapshot.
         let commit = if self.is_mysql { "; COMMIT" } else { "" };
-        format!("SELECT name, {value} {} {condition} ORDER BY name{commit}", self.within(scope))
+        format!("SELECT name, {value} {} {condition} ORDER BY name{limit}{commit}", self.within(scope))
     }
 
     /// The update of an existing record changes nothing, but waits for its creator and locks it.
     fn lock(&self, scope: &Scope, names: &[String]) -> String {
         let names = Vec::from_iter(names.iter().map(|name| self.text(name)));
-        let (consumer, source) = (self.text(&scope.consumer), self.text(&scope.source));
+        let (consumer, source) = (self.text(scope.consumer.as_str()), self.text(&scope.source));
         let rows = names.iter().map(|name| format!("({consumer}, {source}, {name}, '', {})", self.now));
         let insert = insert(scope) + &Vec::from_iter(rows).join(", ");
         if !self.is_mysql {
@@ -127,7 +128,7 @@ macro_rules! impl_records {
                         let mut query = QueryBuilder::<sqlx::$driver>::new(insert(scope));
                         for (index, (name, value)) in chunk.iter().enumerate() {
                             query.push(if index == 0 { "(" } else { ", (" });
-                            for text in [&scope.consumer, &scope.source, name, value] {
+                            for text in [scope.consumer.as_str(), &scope.source, name, value] {
                                 query.push_bind(text).push(", ");
                             }
                             query.push(SQL.now).push(")");
@@ -138,7 +139,18 @@ macro_rules! impl_records {
                 }
 
                 async fn list(&self, scope: &Scope, prefix: &str) -> Result<Vec<Record>, sqlx::Error> {
-                    fetch!(self.pool(), SQL.select(scope, "value", &SQL.has_prefix(prefix)))
+                    fetch!(self.pool(), SQL.select(scope, "value", &SQL.has_prefix(prefix), None))
+                }
+
+                async fn page(
+                    &self,
+                    scope: &Scope,
+                    prefix: &str,
+                    after: &str,
+                    limit: usize,
+                ) -> Result<Vec<Record>, sqlx::Error> {
+                    let condition = format!("{} AND name > {}", SQL.has_prefix(prefix), SQL.text(after));
+                    fetch!(self.pool(), SQL.select(scope, "value", &condition, Some(limit)))
                 }
 
                 async fn expired(
@@ -148,24 +160,33 @@ macro_rules! impl_records {
                     age: Duration,
                 ) -> Result<Vec<String>, sqlx::Error> {
                     let condition = format!("{} AND {}", SQL.has_prefix(prefix), SQL.is_older(age));
-                    let records = fetch!(self.pool(), SQL.select(scope, "''", &condition))?;
+                    let records = fetch!(self.pool(), SQL.select(scope, "''", &condition, None))?;
                     Ok(records.into_iter().map(|(name, _)| name).collect())
                 }
 
-                async fn expire(
+                async fn remove(
                     db: &mut Self::Connection,
                     scope: &Scope,
                     names: &[String],
-                    age: Duration,
+                    age: Option<Duration>,
                 ) -> Result<(), sqlx::Error> {
-                    let (within, is_old) = (SQL.within(scope), SQL.is_older(age));
+                    let within = SQL.within(scope);
+                    let is_old = age.map(|age| format!(" AND {}", SQL.is_older(age))).unwrap_or_default();
                     // By name, to lock no range, and in the order in which the lanes lock them.
-                    let deletes = names
-                        .iter()
-                        .map(|name| format!("DELETE {within} name = {} AND {is_old}", SQL.text(name)));
+                    let deletes =
+                        names.iter().map(|name| format!("DELETE {within} name = {}{is_old}", SQL.text(name)));
                     db.execute(sqlx::raw_sql(AssertSqlSafe(Vec::from_iter(deletes).join("; "))))
                         .await
                         .map(drop)
+                }
+
+                async fn remove_all(
+                    db: &mut Self::Connection,
+                    scope: &Scope,
+                    prefix: &str,
+                ) -> Result<(), sqlx::Error> {
+                    let sql = format!("DELETE {} {}", SQL.within(scope), SQL.has_prefix(prefix));
+                    db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await.map(drop)
                 }
             }
         };

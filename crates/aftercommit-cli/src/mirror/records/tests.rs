@@ -25,14 +25,19 @@ async fn check<S: Records>(store: &S) {
     assert!(store.records_table().await.unwrap_err().to_string().contains("inbox_mirror"));
     store.apply_migrations().await.unwrap();
     let table = store.records_table().await.unwrap();
-    let [scope, other] =
-        ["s'", "S'"].map(|it| Scope { table: table.clone(), consumer: "c".into(), source: it.into() });
+    let [scope, other] = ["s'", "S'"].map(|it| Scope {
+        table: table.clone(),
+        consumer: ConsumerName::new("c").unwrap(),
+        source: it.into(),
+    });
 
     // Concurrent creators lose no update.
     let text = "'\\😀";
     join_all((0..4).map(|_| append(store, &scope, &["A/1", "a", "a/1", "a/é", "a0"], text))).await;
     let listed = ["a/1", "a/é"].map(|name| (name.to_owned(), text.repeat(4)));
     assert_eq!(store.list(&scope, "a/").await.unwrap(), listed);
+    assert_eq!(store.page(&scope, "a/", "", 1).await.unwrap(), listed[..1]);
+    assert_eq!(store.page(&scope, "a/", "a/1", 9).await.unwrap(), listed[1..]);
 
     // A lock blocks neither a reader nor, on a server, the records around it.
     let mut holder = begin(store).await;
@@ -50,8 +55,8 @@ async fn check<S: Records>(store: &S) {
     assert_eq!(store.expired(&other, "a/", age).await.unwrap(), [""; 0]);
     let (expired, mut session) =
         (store.expired(&scope, "a/", Duration::ZERO).await.unwrap(), begin(store).await);
-    S::expire(session.connection(), &other, &expired, age).await.unwrap();
-    S::expire(session.connection(), &scope, &expired, Duration::ZERO).await.unwrap();
+    S::remove(session.connection(), &other, &expired, Some(age)).await.unwrap();
+    S::remove(session.connection(), &scope, &expired, Some(Duration::ZERO)).await.unwrap();
     session.prove_and_commit(&ConsumerName::new("c").unwrap(), &[]).await.unwrap();
     assert!(store.list(&other, "").await.unwrap().iter().map(|(_, value)| value).eq([&large; 2]));
     let names = Vec::from_iter(store.list(&scope, "").await.unwrap().into_iter().map(|(name, _)| name));

@@ -12,7 +12,7 @@ use crate::mirror::DEFAULT_PLACEHOLDER;
 /// It shares the source and the keys of the original.
 pub(super) const OTHER_TABLE: &str = "other";
 
-const KEYS: usize = 8;
+pub(super) const KEYS: usize = 8;
 const EMAILS: usize = 10;
 
 #[derive(Clone, Copy, Debug)]

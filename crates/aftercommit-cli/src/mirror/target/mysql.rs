@@ -1,6 +1,7 @@
 //! The copy on MySQL and MariaDB. The rows are bound as one JSON array, so a statement does not depend on their number.
 
 mod json_numbers;
+mod reader;
 
 use aftercommit::sql::MySqlInbox;
 use aftercommit::sql::sqlx::mysql::{MySqlArguments, MySqlRow};
@@ -52,27 +53,20 @@ const CONFLICTS: [u16; 11] = [1022, 1062, 1169, 1216, 1217, 1451, 1452, 1586, 17
 #[async_trait]
 impl Target for MySqlInbox {
     async fn describe(db: &mut MySqlConnection, name: &str) -> Result<Table, sqlx::Error> {
-        let found = find(db, name).await?;
-        let path: (String, String) = (found.try_get_unchecked(0)?, found.try_get_unchecked(1)?);
-        let mut quoted = quote(MySql, &path.1);
-        if name != path.1 {
-            quoted = format!("{}.{quoted}", quote(MySql, &path.0));
-        }
+        let found = find(db, name).await?.ok_or_else(|| {
+            sqlx::Error::InvalidArgument(format!(
+                "the table {name} does not exist, or this user has no privilege on it; create it, or grant access"
+            ))
+        })?;
+        // This takes the metadata lock of a write.
+        let table = definition(db, name, &found, "FOR UPDATE").await?;
         if found.try_get_unchecked::<Option<bool>, _>(2)? != Some(true) {
             return Err(sqlx::Error::InvalidArgument(format!(
-                "{quoted} is not a table with transactions; run ALTER TABLE {quoted} ENGINE = InnoDB"
+                "{0} is not a table with transactions; run ALTER TABLE {0} ENGINE = InnoDB",
+                table.quoted
             )));
         }
-        // This takes the metadata lock of a write. Without a primary key, the catalogue reports a unique key as one.
-        let lock = format!("SELECT 1 FROM {quoted} FORCE INDEX (PRIMARY) LIMIT 0 FOR UPDATE");
-        let has_key = match sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut *db).await {
-            Err(error) if error_number(&error) == Some(NO_SUCH_INDEX) => false,
-            other => other.map(|_| true)?,
-        };
-        let rows = sqlx::query(COLUMNS).bind(&path.0).bind(&path.1).fetch_all(db).await?;
-        let columns = rows.iter().map(|row| column(row, has_key)).collect::<Result<_, _>>()?;
-        let max_bytes = (found.try_get_unchecked::<u64, _>(3)? as usize).saturating_sub(PACKET_OVERHEAD);
-        Ok(Table { path, max_bytes, ..Table::new(MySql, quoted, columns) })
+        Ok(table)
     }
 
     async fn dependencies(db: &mut MySqlConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
@@ -83,6 +77,7 @@ impl Target for MySqlInbox {
             is_referenced: row.try_get_unchecked(0)?,
             cascading: row.try_get_unchecked(1)?,
             trigger: row.try_get_unchecked(2)?,
+            has_deferrable_key: false,
         })
     }
 
@@ -131,22 +126,9 @@ impl Target for MySqlInbox {
         key: &[String],
     ) -> Result<Option<Vec<Option<String>>>, sqlx::Error> {
         let (key, all) = (Rows::of_key(table, key), Vec::from_iter(&table.columns));
-        let values = list(&all, ", ", |_, Column { quoted, kind, .. }| {
-            Some(match kind {
-                Kind::Bytes => format!("concat(x'5c78', lower(hex(t.{quoted})))"),
-                Kind::Bits { .. } => format!("bin(t.{quoted} + 0)"),
-                // The server rounds these when it converts them to text.
-                Kind::Float | Kind::Double => format!("CAST(t.{quoted} AS double)"),
-                _ => format!("CONVERT(t.{quoted} USING utf8mb4)"),
-            })
-        });
-        let sql = format!("{values} FROM {} {LOCK}", join(table, &key.columns));
+        let sql = format!("{} FROM {} {LOCK}", as_text(&all), join(table, &key.columns));
         let row = query("SELECT", &sql, &all).bind(json(table, &key.values)?).fetch_optional(db).await?;
-        let text = |row: &MySqlRow, n: usize| match all[n].kind {
-            Kind::Float | Kind::Double => Ok(row.try_get::<Option<f64>, _>(n)?.map(|it| format!("{it:?}"))),
-            _ => row.try_get_unchecked(n),
-        };
-        row.map(|row| (0..row.len()).map(|n| text(&row, n)).collect()).transpose()
+        row.map(|row| all.iter().enumerate().map(|(n, column)| text(&row, n, column)).collect()).transpose()
     }
 
     async fn savepoint(db: &mut MySqlConnection, action: Savepoint) -> Result<(), sqlx::Error> {
@@ -159,7 +141,7 @@ impl Target for MySqlInbox {
 }
 
 /// The name is first taken literally, and then as SQL.
-async fn find(db: &mut MySqlConnection, name: &str) -> Result<MySqlRow, sqlx::Error> {
+async fn find(db: &mut MySqlConnection, name: &str) -> Result<Option<MySqlRow>, sqlx::Error> {
     let unquote = |part: &str| {
         let inner = part.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
         inner.map_or_else(|| part.to_owned(), |inner| inner.replace("``", "`"))
@@ -171,12 +153,54 @@ async fn find(db: &mut MySqlConnection, name: &str) -> Result<MySqlRow, sqlx::Er
     };
     for (schema, table) in [(None, name.to_owned()), parsed] {
         if let Some(row) = sqlx::query(TABLE).bind(schema).bind(table).fetch_optional(&mut *db).await? {
-            return Ok(row);
+            return Ok(Some(row));
         }
     }
-    Err(sqlx::Error::InvalidArgument(format!(
-        "the table {name} does not exist, or this user has no privilege on it; create it, or grant access"
-    )))
+    Ok(None)
+}
+
+/// `found` is from [`find`].
+async fn definition(
+    db: &mut MySqlConnection,
+    name: &str,
+    found: &MySqlRow,
+    lock: &str,
+) -> Result<Table, sqlx::Error> {
+    let path: (String, String) = (found.try_get_unchecked(0)?, found.try_get_unchecked(1)?);
+    let mut quoted = quote(MySql, &path.1);
+    if name != path.1 {
+        quoted = format!("{}.{quoted}", quote(MySql, &path.0));
+    }
+    // Without a primary key, the catalogue reports a unique key as one.
+    let probe = format!("SELECT 1 FROM {quoted} FORCE INDEX (PRIMARY) LIMIT 0 {lock}");
+    let has_key = match sqlx::raw_sql(AssertSqlSafe(probe)).execute(&mut *db).await {
+        Err(error) if error_number(&error) == Some(NO_SUCH_INDEX) => false,
+        other => other.map(|_| true)?,
+    };
+    let rows = sqlx::query(COLUMNS).bind(&path.0).bind(&path.1).fetch_all(db).await?;
+    let columns = rows.iter().map(|row| column(row, has_key)).collect::<Result<_, _>>()?;
+    let max_bytes = (found.try_get_unchecked::<u64, _>(3)? as usize).saturating_sub(PACKET_OVERHEAD);
+    Ok(Table { path, max_bytes, ..Table::new(MySql, quoted, columns) })
+}
+
+/// The expressions from which [`text`] reads these columns.
+fn as_text(columns: &[&Column]) -> String {
+    list(columns, ", ", |_, Column { quoted, kind, .. }| {
+        Some(match kind {
+            Kind::Bytes => format!("concat(x'5c78', lower(hex(t.{quoted})))"),
+            Kind::Bits { .. } => format!("bin(t.{quoted} + 0)"),
+            // The server rounds these when it converts them to text.
+            Kind::Float | Kind::Double => format!("CAST(t.{quoted} AS double)"),
+            _ => format!("CONVERT(t.{quoted} USING utf8mb4)"),
+        })
+    })
+}
+
+fn text(row: &MySqlRow, n: usize, column: &Column) -> Result<Option<String>, sqlx::Error> {
+    match column.kind {
+        Kind::Float | Kind::Double => Ok(row.try_get::<Option<f64>, _>(n)?.map(|it| format!("{it:?}"))),
+        _ => row.try_get_unchecked(n),
+    }
 }
 
 /// Types are unchecked because some versions report the catalogue's text as binary.
@@ -270,35 +294,44 @@ fn source(columns: &[&Column]) -> String {
 }
 
 fn value(n: usize, column: &Column) -> String {
+    from_text(&format!("v.c{n}"), column)
+}
+
+fn from_text(text: &str, column: &Column) -> String {
     match column.kind {
-        Kind::Bytes => format!("unhex(substring(v.c{n}, 3))"),
-        Kind::Bits { .. } => format!("CAST(conv(v.c{n}, 2, 10) AS unsigned)"),
+        Kind::Bytes => format!("unhex(substring({text}, 3))"),
+        Kind::Bits { .. } => format!("CAST(conv({text}, 2, 10) AS unsigned)"),
         // As an expression, it gets the checks of a literal, which a copy between columns may skip.
-        _ => format!("concat(v.c{n})"),
+        _ => format!("concat({text})"),
     }
+}
+
+/// Like [`from_text`], for a comparison that uses the column's index. Text would be compared with a number as a double.
+fn comparable(text: &str, column: &Column) -> String {
+    let cast = match (column.kind, &column.collation) {
+        (Kind::Integer, _) => "decimal(20)".to_owned(),
+        (Kind::Decimal { scale }, _) => format!("decimal(65, {})", scale.unwrap_or(0)),
+        (Kind::Date, _) => "date".to_owned(),
+        (Kind::Time { .. }, _) => "time(6)".to_owned(),
+        (Kind::Timestamp { .. } | Kind::Instant { .. }, _) => "datetime(6)".to_owned(),
+        (_, Some(collation)) => {
+            let charset = collation.split('_').next().unwrap_or_default();
+            return format!("CONVERT({text} USING {charset}) COLLATE `{collation}`");
+        }
+        _ => return from_text(text, column),
+    };
+    format!("CAST({text} AS {cast})")
 }
 
 /// Looks up each row by the primary key. A scan, which is cheaper in a small table, would lock other lanes' rows.
 fn join(table: &Table, columns: &[&Column]) -> String {
     let same_key = list(columns, " AND ", |n, column| {
         let name = column.is_key.then_some(&column.quoted)?;
-        // Text would be compared with a number as a double.
-        let cast = match (column.kind, &column.collation) {
-            (Kind::Integer, _) => "decimal(20)".to_owned(),
-            (Kind::Decimal { scale }, _) => format!("decimal(65, {})", scale.unwrap_or(0)),
-            (Kind::Date, _) => "date".to_owned(),
-            (Kind::Time { .. }, _) => "time(6)".to_owned(),
-            (Kind::Timestamp { .. } | Kind::Instant { .. }, _) => "datetime(6)".to_owned(),
-            (_, Some(collation)) => {
-                let charset = collation.split('_').next().unwrap_or_default();
-                return Some(format!(
-                    "t.{name} = CONVERT(v.c{n} USING {charset}) COLLATE `{collation}` \
-                     AND hex(CONVERT(t.{name} USING utf8mb4)) = hex(v.c{n})"
-                ));
-            }
-            _ => return Some(format!("t.{name} = {}", value(n, column))),
-        };
-        Some(format!("t.{name} = CAST(v.c{n} AS {cast})"))
+        let equal = format!("t.{name} = {}", comparable(&format!("v.c{n}"), column));
+        Some(match column.collation {
+            Some(_) => format!("{equal} AND hex(CONVERT(t.{name} USING utf8mb4)) = hex(v.c{n})"),
+            None => equal,
+        })
     });
     format!("{} STRAIGHT_JOIN {} AS t FORCE INDEX (PRIMARY) ON {same_key}", source(columns), table.quoted)
 }

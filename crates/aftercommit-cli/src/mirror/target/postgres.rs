@@ -1,12 +1,15 @@
 //! The copy on PostgreSQL. Each column's values are bound as one array of text.
 
+mod reader;
+
 use aftercommit::sql::PgInbox;
-use aftercommit::sql::sqlx::postgres::PgRow;
+use aftercommit::sql::sqlx::postgres::{PgArguments, PgRow};
+use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, PgConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::Postgres;
 use async_trait::async_trait;
 
-use super::{Dependencies, Rows, Savepoint, Target, list, names};
+use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
 use crate::database::error_code;
 use crate::mirror::table::{Column, Kind, Table};
 
@@ -44,7 +47,8 @@ const COLUMNS: &str = "WITH RECURSIVE layers AS (
 /// The bits 1 and 2 of `tgtype` mean FOR EACH ROW and BEFORE.
 const DEPENDENCIES: &str = "SELECT EXISTS (SELECT FROM pg_constraint WHERE confrelid = $1::regclass), \
     (SELECT min(conname::text) FROM pg_constraint WHERE conrelid = $1::regclass AND ARRAY[confdeltype, confupdtype] && '{c,n,d}'), \
-    (SELECT min(tgname::text) FROM pg_trigger WHERE tgrelid = $1::regclass AND tgtype & 3 = 3 AND tgenabled IN ('O', 'A'))";
+    (SELECT min(tgname::text) FROM pg_trigger WHERE tgrelid = $1::regclass AND tgtype & 3 = 3 AND tgenabled IN ('O', 'A')), \
+    EXISTS (SELECT FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p' AND condeferrable)";
 
 /// The violations of RESTRICT, a foreign key, a unique constraint and an exclusion constraint.
 const CONFLICTS: [&str; 4] = ["23001", "23503", "23505", "23P01"];
@@ -60,9 +64,9 @@ impl Target for PgInbox {
     }
 
     async fn dependencies(db: &mut PgConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
-        let (is_referenced, cascading, trigger) =
+        let (is_referenced, cascading, trigger, has_deferrable_key) =
             sqlx::query_as(DEPENDENCIES).bind(&table.quoted).fetch_one(db).await?;
-        Ok(Dependencies { is_referenced, cascading, trigger })
+        Ok(Dependencies { is_referenced, cascading, trigger, has_deferrable_key })
     }
 
     /// ON CONFLICT would merge keys that differ in case, refuse a deferrable key, and check the defaults of omitted columns.
@@ -96,9 +100,7 @@ impl Target for PgInbox {
         key: &[String],
     ) -> Result<Option<Vec<Option<String>>>, sqlx::Error> {
         let key = Rows::of_key(table, key);
-        let values = list(&Vec::from_iter(&table.columns), ", ", |_, it| {
-            Some(format!("t.{}{}::text", it.quoted, via(it)))
-        });
+        let values = as_text(&table.columns);
         let sql = format!("SELECT ARRAY[{values}] {} FOR UPDATE OF t", from_join(table, &key));
         sqlx::raw_sql(EXACT_OUTPUT).execute(&mut *db).await?;
         run(db, table, &key, &sql).await?.first().map(|row| row.try_get(0)).transpose()
@@ -175,21 +177,30 @@ async fn run(
     rows: &Rows<'_>,
     sql: &str,
 ) -> Result<Vec<PgRow>, sqlx::Error> {
-    let values = list(&rows.columns, ", ", |n, it| Some(format!("c{n}{}::{} AS c{n}", via(it), it.cast)));
-    let arrays = list(&rows.columns, ", ", |n, _| Some(format!("unnest(${})", n + 1)));
-    let aliases = list(&rows.columns, ", ", |n, _| Some(format!("c{n}")));
+    let mut returned = Vec::new();
+    for chunk in rows.chunks(usize::MAX, table.max_bytes) {
+        returned.extend(with_rows(&rows.columns, chunk, sql).fetch_all(&mut *db).await?);
+    }
+    Ok(returned)
+}
+
+fn with_rows(
+    columns: &[&Column],
+    rows: &[Row<'_>],
+    sql: &str,
+) -> Query<'static, sqlx::Postgres, PgArguments> {
+    let values = list(columns, ", ", |n, it| Some(format!("c{n}{}::{} AS c{n}", via(it), it.cast)));
+    let arrays = list(columns, ", ", |n, _| Some(format!("unnest(${})", n + 1)));
+    let aliases = list(columns, ", ", |n, _| Some(format!("c{n}")));
     let sql = format!(
         "WITH aftercommit_rows AS (SELECT {values}, n FROM ROWS FROM ({arrays}) WITH ORDINALITY AS v ({aliases}, n)) {sql}"
     );
-    let mut returned = Vec::new();
-    for chunk in rows.chunks(usize::MAX, table.max_bytes) {
-        let mut query = sqlx::query(AssertSqlSafe(sql.as_str())).persistent(false);
-        for n in 0..rows.columns.len() {
-            query = query.bind(Vec::from_iter(chunk.iter().map(|row| row[n])));
-        }
-        returned.extend(query.fetch_all(&mut *db).await?);
-    }
-    Ok(returned)
+    let query = sqlx::query(AssertSqlSafe(sql)).persistent(false);
+    (0..columns.len()).fold(query, |query, n| query.bind(Vec::from_iter(rows.iter().map(|row| row[n]))))
+}
+
+fn as_text(columns: &[Column]) -> String {
+    list(&Vec::from_iter(columns), ", ", |_, it| Some(format!("t.{}{}::text", it.quoted, via(it))))
 }
 
 fn from_join(table: &Table, rows: &Rows<'_>) -> String {

@@ -1,5 +1,7 @@
 //! The copy on SQLite. Each value is bound in its storage class, because SQLite's own conversion of text to a double is inexact.
 
+mod reader;
+
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::sqlite::{SqliteArguments, SqliteRow};
@@ -54,7 +56,7 @@ impl Target for SqliteInbox {
     async fn dependencies(db: &mut SqliteConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
         let (is_referenced, cascading, trigger) =
             sqlx::query_as(DEPENDENCIES).bind(&table.path.1).fetch_one(db).await?;
-        Ok(Dependencies { is_referenced, cascading, trigger })
+        Ok(Dependencies { is_referenced, cascading, trigger, has_deferrable_key: false })
     }
 
     /// ON CONFLICT would merge keys that differ in case, and check the defaults of omitted columns.

@@ -14,9 +14,6 @@ use crate::mirror::change::{Change, Key, Row};
 use crate::mirror::error::MirrorError;
 use crate::mirror::state::Deferred;
 
-/// For each partition. Its record holds them all, and each transaction rewrites that.
-const MAX_DEFERRED: usize = 1000;
-
 impl<S: MirrorStore> Writer<'_, S> {
     pub(super) async fn write_or_defer(
         &mut self,
@@ -33,11 +30,6 @@ impl<S: MirrorStore> Writer<'_, S> {
         let deferred = &mut self.state.partition(partition).deferred;
         let earlier = deferred.extract_if(.., |it| it.change.key == change.key).next();
         let Some(reason) = reason else { return Ok(()) };
-        if earlier.is_none() && deferred.len() >= MAX_DEFERRED {
-            return Err(MirrorError::Conflict(format!(
-                "{reason} ({MAX_DEFERRED} rows are already deferred)"
-            )));
-        }
         let since = earlier.map_or_else(|| OffsetDateTime::now_utc().unix_timestamp(), |it| it.since);
         deferred.push(Deferred { change, reason, since });
         Ok(())
@@ -77,29 +69,68 @@ impl<S: MirrorStore> Writer<'_, S> {
         Row { cells: cells.collect(), ..row }
     }
 
-    /// Tries the deferred changes of these partitions again, and returns how many were written.
-    pub(crate) async fn retry(&mut self, partitions: BTreeSet<String>) -> Result<usize, MirrorError> {
-        self.state.lock_partitions::<S>(self.db, partitions.clone()).await?;
-        let (before, mut conflicting) = (self.state.deferred_reasons().count(), Vec::new());
-        for name in &partitions {
-            for mut deferred in std::mem::take(&mut self.state.partition(name).deferred) {
-                self.resolve(&mut deferred.change).await?;
-                match self.write(&[&deferred.change]).await {
-                    Ok(()) => continue,
-                    Err(error @ MirrorError::Database(_)) => return Err(error),
-                    Err(error) => deferred.reason = error.to_string(),
+    /// Locks these partitions, and these records of their overflow.
+    pub(in crate::mirror) async fn load(
+        &mut self,
+        partitions: BTreeSet<String>,
+        overflow: BTreeSet<String>,
+    ) -> Result<(), MirrorError> {
+        self.state.lock_partitions::<S>(self.db, partitions).await?;
+        Ok(self.state.load_overflow::<S>(self.db, overflow).await?)
+    }
+
+    /// Tries the deferred changes of the locked partitions again, and returns how many were written.
+    pub(crate) async fn retry(&mut self) -> Result<usize, MirrorError> {
+        let mut written = 0;
+        for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
+            let all = self.take_deferred(&name).await?;
+            // Many rows often wait for the same one.
+            if self.try_write(&Vec::from_iter(all.iter().map(|it| &it.change))).await?.is_ok() {
+                written += all.len();
+                continue;
+            }
+            for deferred in all {
+                match self.try_write(&[&deferred.change]).await? {
+                    Ok(()) => written += 1,
+                    Err(reason) => self.state.partition(&name).deferred.push(Deferred { reason, ..deferred }),
                 }
-                conflicting.push(deferred.change.clone());
-                self.state.partition(name).deferred.push(deferred);
             }
         }
-        if conflicting.len() > 1 {
-            let written = self.write_together(conflicting).await?;
-            for partition in self.state.partitions.values_mut() {
-                partition.deferred.retain(|it| !written.contains(&it.change.key));
-            }
+        Ok(written + self.retry_together().await?)
+    }
+
+    /// Like [`retry`](Self::retry), but writes all or none.
+    pub(in crate::mirror) async fn retry_together(&mut self) -> Result<usize, MirrorError> {
+        let mut changes = Vec::new();
+        for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
+            let all = self.take_deferred(&name).await?;
+            changes.extend(all.iter().map(|it| it.change.clone()));
+            self.state.partition(&name).deferred = all;
         }
-        Ok(before - self.state.deferred_reasons().count())
+        if changes.len() < 2 {
+            return Ok(0);
+        }
+        let written = self.write_together(changes).await?;
+        for partition in self.state.partitions.values_mut() {
+            partition.deferred.retain(|it| !written.contains(&it.change.key));
+        }
+        Ok(written.len())
+    }
+
+    async fn take_deferred(&mut self, partition: &str) -> Result<Vec<Deferred>, MirrorError> {
+        let mut all = std::mem::take(&mut self.state.partition(partition).deferred);
+        for deferred in &mut all {
+            self.resolve(&mut deferred.change).await?;
+        }
+        Ok(all)
+    }
+
+    /// The inner error is why the table refuses the changes.
+    async fn try_write(&mut self, changes: &[&Change]) -> Result<Result<(), String>, MirrorError> {
+        match self.write(changes).await {
+            Err(error @ MirrorError::Database(_)) => Err(error),
+            written => Ok(written.map_err(|error| error.to_string())),
+        }
     }
 
     /// Rows that exchange their values conflict in any order. Returns the keys that were written.
@@ -113,10 +144,7 @@ impl<S: MirrorStore> Writer<'_, S> {
                 whole.push(Change { deletes: change.deletes || reinserts, key: change.key, row });
             }
         }
-        match self.write(&Vec::from_iter(&whole)).await {
-            Ok(()) => Ok(keys),
-            Err(error @ MirrorError::Database(_)) => Err(error),
-            Err(_) => Ok(BTreeSet::new()),
-        }
+        let is_written = self.try_write(&Vec::from_iter(&whole)).await?.is_ok();
+        Ok(if is_written { keys } else { BTreeSet::new() })
     }
 }

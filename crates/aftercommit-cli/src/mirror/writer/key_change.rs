@@ -19,14 +19,14 @@ impl<S: MirrorStore> Writer<'_, S> {
         let (known, mut new) = (self.state.key_change::<S>(self.db, name).await?, KeyChange::default());
         if let Some(row) = &mut change.row {
             // Without a position, a resend cannot be told from another row that moves between the same keys.
-            let is_same_row = known.needed.is_none() || step.event.log_position.is_some();
+            let is_same_row = known.needed.is_none() || step.received.event.log_position.is_some();
             row.key_change = is_same_row.then(|| name.to_owned());
             new.needed = Some(row.unchanged().cloned().collect());
         } else if known.old_row.is_none() {
-            let deferred = self.deferred_change(step.partition, &change.key).await?;
+            let deferred = self.deferred_change(&step.received.partition, &change.key).await?;
             new.old_row = Some(self.row_after(&deferred).await?.unwrap_or_default());
         }
-        self.write_or_defer(step.partition, &change).await?;
+        self.write_or_defer(&step.received.partition, &change).await?;
         let KeyChange { old_row, needed } = self.state.key_change::<S>(self.db, name).await?;
         (*old_row, *needed) = (old_row.take().or(new.old_row), needed.take().or(new.needed));
         if let (Some(row), Some(needed)) = (old_row, needed) {
@@ -54,6 +54,13 @@ impl<S: MirrorStore> Writer<'_, S> {
 
     /// The row that the table would have after this change.
     pub(super) async fn row_after(&mut self, change: &Change) -> Result<Option<Row>, MirrorError> {
+        let is_whole = |row: &Row| {
+            let is_known = |name: &str| matches!(row.cells.get(name), Some(Cell::Value(_)));
+            self.table.columns.iter().all(|column| column.is_generated || is_known(&column.name))
+        };
+        if change.row.as_ref().is_some_and(is_whole) {
+            return Ok(change.row.clone());
+        }
         let row = S::read(self.db, &self.table, &change.key).await?.map(|values| {
             let columns = self.table.columns.iter().zip(values).filter(|(column, _)| !column.is_generated);
             Row {

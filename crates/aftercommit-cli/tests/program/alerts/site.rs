@@ -84,6 +84,7 @@ impl Site {
             "SOURCE" => "s",
             "NEW" => "t",
             "FILE" => "c.toml",
+            "URL" => &self.job.database,
             word => word,
         });
         self.job.home.run(&Vec::from_iter(words.chain(["--database", &self.job.database])))

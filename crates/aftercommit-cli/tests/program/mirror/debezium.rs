@@ -1,14 +1,17 @@
 //! Debezium itself, with the example's connector, through a random workload, migrations and kills.
 
+mod causes;
 mod replica;
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use xtask::services::{connect, kafka, postgres};
 
 use self::replica::Replica;
 use super::{count, example};
+use crate::run::assert_prints;
 use crate::service::{eventually_within, query};
 
 const CONNECTOR: &str = "shop";
@@ -26,6 +29,11 @@ const COLUMNS: &str = "
 fn schema() -> String {
     let offers = "CREATE TABLE offers (LIKE products INCLUDING ALL)";
     format!("{}; ALTER TABLE products {COLUMNS}; {offers}", example("schema.sql"))
+}
+
+/// The number of messages that the topic would have without resends.
+fn expected(original: &str, replica: &Replica) -> i64 {
+    count(original, &format!("expected, generate_series(1, messages) WHERE relation = '{}'", replica.table))
 }
 
 struct Pipeline {
@@ -53,7 +61,10 @@ impl Pipeline {
             seed: Cell::new(u32::from(seed) << 16),
         };
         query(&pipeline.original.url(), &format!("{}; {}", schema(), include_str!("debezium/workload.sql")));
-        query(&pipeline.original.url(), "CREATE PUBLICATION shop FOR TABLE products, offers");
+        query(
+            &pipeline.original.url(),
+            &example("publication.sql").replace("TABLE products", "TABLE products, offers"),
+        );
         pipeline.for_each_table(
             "CREATE TRIGGER rows AFTER INSERT OR UPDATE OR DELETE ON $table FOR EACH ROW EXECUTE FUNCTION expect();
              CREATE TRIGGER truncation AFTER TRUNCATE ON $table EXECUTE FUNCTION expect();
@@ -89,10 +100,48 @@ impl Pipeline {
         self.for_each_table(&format!("CALL change('$table', {STEPS}, {seed})"));
     }
 
-    /// The number of messages that the topic would have without resends.
+    /// `mirror verify` reports nothing while both tables change, and then each kind of difference.
+    fn compare(&self) {
+        let url = self.original.url();
+        let replicas = &self.replicas;
+        let is_done = AtomicBool::new(false);
+        let outputs = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for step in (0..u16::MAX).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                    let replica = &replicas[usize::from(step % 2)];
+                    let seed = -f64::from(step) / f64::from(u16::MAX);
+                    query(&url, &format!("CALL change('{}', 10, {seed})", replica.table));
+                    // A comparison waits for the backlog, which on a busy machine would otherwise only grow.
+                    eventually_within(120, || expected(&url, replica) - replica.applied() < 200);
+                }
+            });
+            let outputs =
+                Vec::from_iter(replicas.iter().cycle().take(6).map(|replica| replica.verify(&url, "30s")));
+            is_done.store(true, Ordering::Relaxed);
+            outputs
+        });
+        outputs.into_iter().for_each(|output| drop(output.expect(0)));
+        self.for_each_table(
+            "SELECT setseed(0)::text; CALL insert_row('$table', -70001); CALL insert_row('$table', -70002)",
+        );
+        self.until("the rows to damage", |replica| replica.has_row(-70001) && replica.has_row(-70002));
+        for replica in &self.replicas {
+            replica.verify(&url, "30s").expect(0);
+            replica.execute("UPDATE $table SET name = name || '!' WHERE id = -70001; UPDATE $table SET id = -70003 WHERE id = -70002");
+            let expected = [
+                "1 missing, 1 surplus and 1 different",
+                "different: id = -70001, in name",
+                "missing: id = -70002",
+                "surplus: id = -70003",
+            ];
+            assert_prints(&replica.verify(&url, "2s").expect(1), &expected);
+            replica.execute("UPDATE $table SET name = left(name, -1) WHERE id = -70001; UPDATE $table SET id = -70002 WHERE id = -70003");
+            replica.verify(&url, "2s").expect(0);
+        }
+    }
+
     fn expected(&self, replica: &Replica) -> i64 {
-        let rows = format!("expected, generate_series(1, messages) WHERE relation = '{}'", replica.table);
-        count(&self.original.url(), &rows)
+        expected(&self.original.url(), replica)
     }
 
     fn published(&self, replica: &Replica) -> i64 {
@@ -199,4 +248,9 @@ fn copies_equal_the_originals_through_migrations_and_kills() {
     query(&pipeline.original.url(), "TRUNCATE products");
     pipeline.change();
     pipeline.kill_and_verify("truncation");
+}
+
+#[test]
+fn comparison_ignores_a_live_workload_and_finds_each_difference() {
+    Pipeline::start(1).compare();
 }

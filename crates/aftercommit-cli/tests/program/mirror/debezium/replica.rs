@@ -4,7 +4,7 @@ use xtask::services::kafka;
 
 use crate::database::Database;
 use crate::mirror::{consume, count, database, differences, example, is_paused_for, rows};
-use crate::run::Home;
+use crate::run::{Home, Output};
 use crate::service::{Service, eventually_within, get, query};
 
 pub(super) struct Replica {
@@ -32,14 +32,16 @@ impl Replica {
     /// Kills all instances, and starts new ones with these additions to the example's config.
     pub(super) fn restart_with(&mut self, settings: &str) {
         self.instances.clear();
-        let config = example("mirror.toml").replace("products_copy", self.table) + settings;
+        let config =
+            example("mirror.toml").replace("products_copy", self.table).replace("${TOPIC}", &self.topic())
+                + settings;
         std::fs::write(self.home.path("mirror.toml"), config).unwrap();
         (0..self.size).for_each(|_| self.add_instance());
     }
 
     fn add_instance(&mut self) {
         let mut command = consume(&self.home, &self.bootstrap, &self.database);
-        let mut service = Service::spawn(&self.home, command.env("TOPIC", self.topic()));
+        let mut service = Service::spawn(&self.home, &mut command);
         service.until_logged("consuming from");
         let address = service.address();
         self.instances.push((service, address));
@@ -55,6 +57,15 @@ impl Replica {
 
     pub(super) fn alter(&self, action: &str) {
         query(&self.database.url(), &format!("ALTER TABLE {} {action}", self.table));
+    }
+
+    pub(super) fn execute(&self, sql: &str) {
+        query(&self.database.url(), &sql.replace("$table", self.table));
+    }
+
+    pub(super) fn verify(&self, original: &str, wait: &str) -> Output {
+        let options = ["--original", original, "--database", &self.database.url(), "--wait", wait];
+        self.home.run(&[&["mirror", "verify", "--config", "mirror.toml"][..], &options].concat())
     }
 
     pub(super) fn applied(&self) -> i64 {

@@ -1,0 +1,150 @@
+//! Finds a mirror's original and its copy, and matches their columns.
+
+use std::sync::Arc;
+
+use aftercommit::Subscription;
+use aftercommit::sql::sqlx;
+use aftercommit_diagnostics::DatabaseKind;
+
+use super::Mirror;
+use super::records::{Record, Records as _};
+use super::state::{SOURCE, Source, parse};
+use super::table::{Column, Table, quote};
+use super::target::reader::{Located, Reader};
+use crate::database::{Database, with_store};
+use crate::error::CliError;
+
+pub(super) const READ_ADVICE: &str = "fix the cause named above; the role needs SELECT on the table, and no row-level security may apply to it";
+
+/// The types that Debezium restates, so that a column of another type stores them in another notation than the original prints.
+const RESTATED: &str = "hstore tstzrange point geometry geography vector halfvec sparsevec linestring polygon multipoint \
+                        multilinestring multipolygon geomcollection geometrycollection";
+
+pub(super) struct Pair<'a> {
+    pub(super) subscription: &'a Subscription,
+    pub(super) mirror: &'a Mirror,
+    pub(super) original: Located,
+    /// `None` if it does not exist.
+    pub(super) copy: Option<Located>,
+}
+
+pub(super) struct Databases {
+    pub(super) original: Database,
+    pub(super) copy: Database,
+}
+
+pub(super) fn reader(database: &Database) -> Arc<dyn Reader> {
+    with_store!(database, |store| Arc::new(store.clone()))
+}
+
+/// The mirror's records with this prefix. There are none before its first start, or for a role that may not read them.
+pub(super) async fn records(copy: &Database, subscription: &Subscription, prefix: &str) -> Vec<Record> {
+    with_store!(copy, |store| match super::scope(store, subscription).await {
+        Ok(scope) => store.list(&scope, prefix).await.unwrap_or_default(),
+        Err(_) => Vec::new(),
+    })
+}
+
+/// Whether the two columns' values cannot be compared, although a mirror can copy them.
+pub(super) fn is_restated(original: &Column, copy: &Column) -> bool {
+    RESTATED.split(' ').any(|name| name == original.type_name()) && original.type_name() != copy.type_name()
+}
+
+impl<'a> Pair<'a> {
+    /// Without `table`, the original is the table that the events have named, or else the one that the source or the copy is named after.
+    pub(super) async fn find(
+        databases: &Databases,
+        (subscription, mirror): (&'a Subscription, &'a Mirror),
+        table: Option<&str>,
+    ) -> Result<Self, CliError> {
+        let failed = |what| {
+            CliError::context_or::<sqlx::Error>(
+                format!("failed to read the definition of {what}"),
+                READ_ADVICE,
+            )
+        };
+        let copy = reader(&databases.copy).locate(&mirror.table).await.map_err(failed("the copy"))?;
+        let source = records(&databases.copy, subscription, SOURCE).await;
+        let recorded = source.iter().find_map(|it| parse::<Source>(it).ok()?).unwrap_or_default().original;
+        let kind = databases.original.backend().facts().kind;
+        let names = match (table, &recorded.table) {
+            (Some(table), _) => vec![table.to_owned()],
+            (None, Some(name)) => vec![last_parts(kind, name)],
+            (None, None) => vec![last_parts(kind, &subscription.source), mirror.table.clone()],
+        };
+        for name in &names {
+            let found = reader(&databases.original).locate(name).await.map_err(failed("the original"))?;
+            let Some(original) =
+                found.filter(|it| !copy.as_ref().is_some_and(|copy| is_same_table(it, copy)))
+            else {
+                continue;
+            };
+            if let Some(database) =
+                recorded.database.filter(|it| *it != original.database && table.is_none() && !mirror.merges)
+            {
+                return Err(CliError::Usage(format!(
+                    "the events of {} are from the database {database}, not {}; correct --original, or pass --table to use it anyway",
+                    subscription.source, original.database
+                )));
+            }
+            return Ok(Self { subscription, mirror, original, copy });
+        }
+        Err(CliError::Usage(format!(
+            "found no original of {} under the name {} in {}; correct --original or the role's privileges, or pass --table \
+             with another table than the copy",
+            mirror.table,
+            names.join(" or "),
+            databases.original.name()
+        )))
+    }
+
+    /// The original's name in events and in the connector's settings.
+    pub(super) fn original_name(&self) -> String {
+        format!("{}.{}", self.original.schema, self.original.name)
+    }
+
+    /// The original's columns that are not excluded, each with the copy's if that has one.
+    pub(super) fn columns(&self) -> impl Iterator<Item = (&Column, Option<&Column>)> {
+        let copy = self.copy.as_ref().map(|it| &it.table);
+        self.original.table.columns.iter().filter_map(move |column| {
+            let name = self.mirror.column_name(&column.name)?;
+            Some((column, copy.and_then(|it| it.column(name))))
+        })
+    }
+
+    pub(super) fn excluded_columns(&self) -> impl Iterator<Item = &Column> {
+        self.original.table.columns.iter().filter(|column| self.mirror.column_name(&column.name).is_none())
+    }
+
+    /// If the tables do not have the same primary key, the difference and its fix.
+    pub(super) fn key_mismatch(&self) -> Option<(String, &'static str)> {
+        let original = &self.original.table;
+        if original.key().next().is_none() {
+            let what = format!("{} has no primary key, so equal rows cannot be told apart", original.quoted);
+            return Some((what, "add one with ALTER TABLE … ADD PRIMARY KEY, and give the copy the same"));
+        }
+        let copy = &self.copy.as_ref()?.table;
+        let shared =
+            self.columns().filter(|(own, copy)| own.is_key && copy.is_some_and(|it| it.is_key)).count();
+        let key = |table: &Table| Vec::from_iter(table.key().map(|it| it.quoted.as_str())).join(", ");
+        [original, copy].iter().any(|it| it.key().count() != shared).then(|| {
+            let what = format!(
+                "the original's primary key is ({}), but the copy's is ({})",
+                key(original),
+                key(copy)
+            );
+            (what, "give the copy the original's primary key, or set `rename` in the config file")
+        })
+    }
+}
+
+/// The last two parts of a name such as `shop.public.products`, as SQL writes them.
+fn last_parts(database: DatabaseKind, name: &str) -> String {
+    let parts = Vec::from_iter(name.split('.').map(|part| quote(database, part)));
+    parts[parts.len().saturating_sub(2)..].join(".")
+}
+
+/// A comparison of the copy with itself would find no difference.
+fn is_same_table(a: &Located, b: &Located) -> bool {
+    [&a.server, &a.database, &a.schema, &a.name] == [&b.server, &b.database, &b.schema, &b.name]
+}

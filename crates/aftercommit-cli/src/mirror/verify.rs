@@ -1,0 +1,135 @@
+//! `mirror verify`: compares an original with its copy while both change.
+//!
+//! A [`scan`] of both tables finds the rows that may differ. Those are [rechecked](recheck) until lag cannot explain them.
+
+mod columns;
+mod recheck;
+mod report;
+mod scan;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit::admin::Admin;
+use aftercommit::admin::status::Kind::{MirrorDiffers, Unknown};
+use aftercommit::core::facts::{Loss, LossKind};
+use aftercommit::inbox::control::facts::RecordedLoss;
+
+use self::columns::Compared;
+use self::recheck::Recheck;
+pub(super) use self::report::Outcome;
+use super::pair::{Databases, Pair, is_restated, reader};
+use super::target::reader::{Reader, Selection};
+use crate::error::CliError;
+use crate::output;
+
+/// Indexes into the arrays that have a value for each table.
+const ORIGINAL: usize = 0;
+const COPY: usize = 1;
+const SIDES: [&str; 2] = ["the original", "the copy"];
+
+const STATUS_ADVICE: &str =
+    "fix the cause named above; the role needs SELECT, INSERT, UPDATE and DELETE on inbox_losses";
+
+#[derive(Clone)]
+struct Side {
+    reader: Arc<dyn Reader>,
+    selection: Arc<Selection>,
+}
+
+struct Tables {
+    sides: [Side; 2],
+    /// In the order of each side's selection.
+    columns: Vec<Compared>,
+    key_len: usize,
+}
+
+/// Compares the tables, and updates the status. `wait` is how long a row must differ, and `limit` how many are listed.
+pub(super) async fn run(
+    databases: &Databases,
+    pair: Pair<'_>,
+    wait: Duration,
+    limit: usize,
+) -> Result<Outcome, CliError> {
+    let Pair { subscription, mirror, .. } = pair;
+    let admin = databases.copy.admin()?;
+    // A loss that is recorded later may concern rows that the scan has passed.
+    let losses = admin.reports().await.map_err(CliError::context("failed to read the status"))?.losses;
+    let mut outcome = Outcome::new(&pair, limit);
+    let tables = Tables::new(databases, pair, &mut outcome)?;
+    let mut recheck = Recheck::new(&tables, &databases.copy, subscription, wait, outcome);
+    scan::run(&tables, &mut recheck).await?;
+    let mut outcome = recheck.finish().await?;
+
+    let is_own =
+        |it: &RecordedLoss| it.consumer == subscription.consumer.as_str() && it.source == subscription.source;
+    let is_superseded = |loss: &Loss| match loss.kind() {
+        // Each of several merged tables has its own comparison.
+        LossKind::Difference => !mirror.merges || loss.partition.starts_with(&outcome.subject()),
+        LossKind::Gap => !mirror.merges && outcome.is_equal(),
+        _ => false,
+    };
+    let mut superseded = losses.unwrap_or_default();
+    superseded.retain(|it| is_own(it) && is_superseded(&it.loss));
+    let difference = (!outcome.is_equal()).then(|| Loss::difference(&outcome.summary()));
+    superseded.retain(|it| Some(&it.loss) != difference.as_ref());
+    if let Some(facts) = admin.control().facts() {
+        let recorded = async {
+            if let Some(difference) = difference {
+                facts.record_losses(&subscription.consumer, &subscription.source, &[difference]).await?;
+            }
+            facts.delete_losses(&superseded).await
+        };
+        outcome.status_error =
+            recorded.await.map_err(CliError::context_or("failed to update the status", STATUS_ADVICE)).err();
+    }
+    if !outcome.is_equal() {
+        outcome.causes = causes(&admin, &outcome.source, subscription.consumer.as_str()).await;
+    }
+    Ok(outcome)
+}
+
+/// What the status says about the mirror. One that is stopped or blocked differs only until it continues.
+async fn causes(admin: &Admin, source: &str, consumer: &str) -> Vec<String> {
+    let findings = admin.status().await.unwrap_or_default().of_consumer(consumer).findings.into_iter();
+    let own = findings.filter(|it| {
+        it.source.as_ref().is_none_or(|it| it == source) && ![MirrorDiffers, Unknown].contains(&it.kind)
+    });
+    own.map(|it| it.what).collect()
+}
+
+impl Tables {
+    /// Notes in `outcome` the columns that it leaves out.
+    fn new(databases: &Databases, pair: Pair<'_>, outcome: &mut Outcome) -> Result<Self, CliError> {
+        let refused = |why: String| CliError::Usage(format!("cannot compare {}: {why}", pair.mirror.table));
+        if let Some((what, fix)) = pair.key_mismatch() {
+            return Err(refused(format!("{what}; {fix}")));
+        }
+        let mut matched = Vec::new();
+        for (original, copy) in pair.columns() {
+            match copy {
+                None => outcome.missing_columns.push(original.name.clone()),
+                Some(copy) if !original.is_key && is_restated(original, copy) => {
+                    output::warn(format!(
+                        "warning: {} is not compared, because the copy stores its type {} in another notation",
+                        original.quoted, original.data_type
+                    ));
+                    outcome.uncompared_columns.push(original.name.clone());
+                }
+                Some(copy) => matched.push([original.clone(), copy.clone()]),
+            }
+        }
+        matched.sort_by_key(|[original, _]| !original.is_key);
+        let Some(copy) = pair.copy else {
+            return Err(refused("the table does not exist; create it".to_owned()));
+        };
+        let kinds = [pair.original.table.database, copy.table.database];
+        let key_len = copy.key_order.len();
+        let side = |index: usize, database, located| {
+            let columns = matched.iter().map(|columns| columns[index].clone()).collect();
+            Side { reader: reader(database), selection: Arc::new(Selection { located, columns }) }
+        };
+        let sides = [side(ORIGINAL, &databases.original, pair.original), side(COPY, &databases.copy, copy)];
+        Ok(Self { sides, columns: matched.into_iter().map(|it| Compared::new(it, kinds)).collect(), key_len })
+    }
+}
