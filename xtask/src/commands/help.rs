@@ -63,6 +63,11 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "compares a mirror with Debezium's JDBC sink; the first run downloads Kafka Connect",
         "cargo xtask bench mirror --rounds 7",
     ),
+    (
+        "bench verify [--rows N] [--rounds N] [--program FILE]",
+        "compares `aftercommit mirror verify` with exporting both tables with psql",
+        "cargo xtask bench verify",
+    ),
 ];
 
 const SOAK: &[(&str, &str, &str)] = &[

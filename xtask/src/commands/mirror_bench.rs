@@ -1,4 +1,6 @@
-//! Provides the program and the servers for the benchmark of a mirror, which is a Python script.
+//! Provides the program and the servers for the benchmarks of a mirror, which are Python scripts.
+
+use std::process::Command;
 
 use xtask::services::{connect, kafka, postgres};
 use xtask::{Error, Result, python};
@@ -6,7 +8,7 @@ use xtask::{Error, Result, python};
 use super::cargo::{root, succeeds};
 use super::{run, servers};
 
-const SCRIPT: &str = "crates/aftercommit-bench/mirror.py";
+const SCRIPTS: &str = "crates/aftercommit-bench";
 const PACKAGES: &[&str] = &["confluent-kafka[avro]==2.16.2", "psycopg[binary]==3.3.11"];
 
 /// The heap, collector and compiler options of Kafka's connect-standalone.sh.
@@ -19,16 +21,35 @@ const JAVA: &[&str] = &[
     "-XX:MaxInlineLevel=15",
 ];
 
+fn wants_help(args: &[String]) -> bool {
+    args.iter().any(|arg| arg == "--help" || arg == "-h")
+}
+
+/// The command for a script, with the program that it measures. `None` if that failed to build.
+fn script(name: &str, args: &[String]) -> Result<Option<Command>> {
+    let mut script = python::with_packages(PACKAGES)?;
+    script.arg(root().join(SCRIPTS).join(name)).args(args).env("PYTHONDONTWRITEBYTECODE", "1");
+    if !wants_help(args) && !args.iter().any(|arg| arg.starts_with("--program")) {
+        let Some(programs) = run::build_release()? else { return Ok(None) };
+        script.arg("--program").arg(programs.join("aftercommit"));
+    }
+    Ok(Some(script))
+}
+
+/// `cargo xtask bench verify [--rows N] [--rounds N] [--program FILE]`
+pub(crate) fn verify(args: &[String]) -> Result<bool> {
+    let Some(mut script) = script("verify.py", args)? else { return Ok(false) };
+    if !wants_help(args) {
+        script.envs(servers::start_named(&["postgres".to_owned()])?).env("PSQL", postgres::psql()?);
+    }
+    succeeds(&mut script)
+}
+
 /// `cargo xtask bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE] [--write FILE]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {
-    let mut script = python::with_packages(PACKAGES)?;
-    script.arg(root().join(SCRIPT)).args(args);
-    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
+    let Some(mut script) = script("mirror.py", args)? else { return Ok(false) };
+    if wants_help(args) {
         return succeeds(&mut script);
-    }
-    if !args.iter().any(|arg| arg.starts_with("--program")) {
-        let Some(programs) = run::build_release()? else { return Ok(false) };
-        script.arg("--program").arg(programs.join("aftercommit"));
     }
     script.envs(servers::start_named(&["postgres", "kafka"].map(str::to_owned))?);
 

@@ -31,6 +31,9 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "shards" => Ok(testing::print_shards()),
         "ci" => ci::run(rest),
         "bench" if rest.first().is_some_and(|subject| subject == "mirror") => mirror_bench::run(&rest[1..]),
+        "bench" if rest.first().is_some_and(|subject| subject == "verify") => {
+            mirror_bench::verify(&rest[1..])
+        }
         "bench" => run::bench(rest),
         "book" => book::run(rest),
         "matrix" => matrix::run(rest),

@@ -7,6 +7,7 @@ mod shared;
 
 pub use node::{Node, NodeOptions, Shutdown};
 pub use pooler::Pooler;
+pub use server::psql;
 pub use shared::{Shared, url};
 
 fn url_at(port: u16) -> String {

@@ -88,6 +88,15 @@ impl Server for PostgresServer {
     }
 }
 
+/// The path of the client that belongs to the server.
+///
+/// # Errors
+///
+/// If PostgreSQL is not installed.
+pub fn psql() -> Result<PathBuf> {
+    Ok(programs()?.join("psql"))
+}
+
 impl PostgresServer {
     fn create_folder(&self, user: Option<&User>) -> Result<()> {
         let what = || format!("preparing {}", self.folder.display());
@@ -138,7 +147,7 @@ impl PostgresServer {
     }
 
     pub(crate) fn query(&self, database: &str, sql: &str) -> Result<String> {
-        let mut psql = Command::new(programs()?.join("psql"));
+        let mut psql = Command::new(psql()?);
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PG")) {
             psql.env_remove(name);
         }
