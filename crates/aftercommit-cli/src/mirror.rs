@@ -62,7 +62,6 @@ pub(crate) use self::{
     check::{check, review, scope},
     error::MirrorError,
     handler::MirrorHandler,
-    history::Retained,
     maintenance::Maintenance,
     state::State,
     writer::{Received, Writer},

@@ -14,7 +14,7 @@ use super::handler::{self, BuildConsumer, SqlHandler};
 use super::progress::Effects;
 use super::{Job, TABLES_ADVICE, check, converter, failed};
 use crate::error::CliError;
-use crate::mirror::{self, Maintenance, MirrorHandler, MirrorStore, Retained};
+use crate::mirror::{self, Maintenance, MirrorHandler, MirrorStore};
 
 /// Within Prometheus's usual scrape interval.
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,16 +66,8 @@ impl Job<'_> {
         for subscription in &config.subscriptions {
             let Some(mirror) = config.mirrors.get(&subscription.source) else { continue };
             let (scope, effects) = (mirror::scope(store, subscription).await?, Arc::clone(effects));
-            let retained = match broker.history(subscription).await {
-                Ok(history) => Retained::of(&history),
-                Err(error) if error.is_retryable() => {
-                    return Err(CliError::context("failed to read the source's history")(error));
-                }
-                // A refused check never prevents startup.
-                Err(_) => Retained::default(),
-            };
             let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
-            maintenance.check_start(retained).await?;
+            let retained = maintenance.check_start(&*broker, subscription).await?;
             mirrors.push(maintenance);
             let decoder = self.mapping.decoder.clone();
             let consumer =

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use aftercommit::Health;
 use aftercommit::core::facts::Loss;
-use aftercommit::core::{BoxError, Fault, Signal, StoreError, inert};
+use aftercommit::core::{BoxError, Broker, Fault, Signal, StoreError, inert};
 use aftercommit::inbox::Session as _;
 use aftercommit::inbox::control::ConsumerControl;
+use aftercommit::{Health, Subscription};
 use aftercommit_diagnostics::describe;
 use metrics::gauge;
 use time::OffsetDateTime;
@@ -80,16 +80,29 @@ impl<S: MirrorStore> Maintenance<S> {
         Self { store, mirror, scope, signal }
     }
 
-    /// Reports a gap if the mirror is new and cannot read its source's first events.
-    pub(crate) async fn check_start(&self, retained: Retained) -> Result<(), CliError> {
-        if !retained.has_gap_at_start() {
-            return Ok(());
-        }
+    /// Reads what the source retains, and reports a gap if the mirror is new and cannot read its first events.
+    pub(crate) async fn check_start(
+        &self,
+        broker: &dyn Broker,
+        subscription: &Subscription,
+    ) -> Result<Retained, CliError> {
         let records = self.store.page(&self.scope, PARTITION, "", 1).await;
-        if records.map_err(CliError::context("failed to read inbox_mirror"))?.is_empty() {
+        let is_new = records.map_err(CliError::context("failed to read inbox_mirror"))?.is_empty();
+        let retained = match broker.history(subscription).await {
+            Ok(history) => Retained::of(&history),
+            // Only a first start can show that gap, so only it waits for the answer.
+            Err(error) if is_new && error.is_retryable() => {
+                return Err(CliError::context("failed to read the source's history")(error));
+            }
+            Err(error) => {
+                tracing::warn!(error = %inert(describe(&error)), "failed to read the source's history, so a gap in it may go unreported");
+                Retained::default()
+            }
+        };
+        if is_new && retained.has_gap_at_start() {
             self.report_gap(STARTED_LATE).await.map_err(CliError::context("failed to record a gap"))?;
         }
-        Ok(())
+        Ok(retained)
     }
 
     /// Runs until `stop`, which does not interrupt a transaction.

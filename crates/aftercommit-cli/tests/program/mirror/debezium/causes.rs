@@ -27,6 +27,7 @@ impl Site {
         let worker = connect::Node::start(&kafka.bootstrap(), options).unwrap();
         let original =
             postgres::Node::start(postgres::NodeOptions { extra_config: "wal_level = logical" }).unwrap();
+        original.sql("CREATE ROLE debezium LOGIN REPLICATION").unwrap();
         Self { home: Home::new(), copy: Database::new(), worker, original, kafka }
     }
 
@@ -48,12 +49,12 @@ impl Site {
         query(&self.original.url(), sql);
     }
 
-    /// Runs the printed statements, and returns the printed connector with these changes. It is also in connector.json.
+    /// Runs the printed statements with the privileges that they list, and returns the printed connector with these changes. It is also in connector.json.
     fn set_up(&self, changes: &Value) -> Value {
         self.sql(&self.run(&["check", "--print", "publication"]).expect(0).out);
         let mut connector: Value =
             self.run(&["check", "--print", "connector"]).expect(0).out.parse().unwrap();
-        connector["config"]["database.user"] = json!("aftercommit");
+        self.sql("GRANT SELECT ON ALL TABLES IN SCHEMA public TO debezium; GRANT INSERT, UPDATE ON debezium_signal TO debezium");
         connector["config"].as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         fs::write(self.home.path("connector.json"), connector.to_string()).unwrap();
         connector
