@@ -112,8 +112,11 @@ impl Mirror {
 
     /// Whether the event is known to concern no row of the copy.
     fn skips(&self, event: &event::Event) -> bool {
-        let is_excluded = |excluded: &String| event.table_names().contains(excluded);
-        event.operation == event::Operation::Other || self.exclude_tables.iter().any(is_excluded)
+        // This runs several times for each event, so the names are built only for an entry that could be one of them.
+        let may_name = |entry: &&String| event.table.as_ref().is_some_and(|table| entry.ends_with(table));
+        let is_excluded =
+            self.exclude_tables.iter().filter(may_name).any(|entry| event.table_names().contains(entry));
+        event.operation == event::Operation::Other || is_excluded
     }
 
     /// The name of a field's column; `None` if the field is excluded.

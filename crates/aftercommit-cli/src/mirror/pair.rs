@@ -47,7 +47,7 @@ pub(super) async fn records(copy: &Database, subscription: &Subscription, prefix
 
 /// Whether the two columns' values cannot be compared, although a mirror can copy them.
 pub(super) fn is_restated(original: &Column, copy: &Column) -> bool {
-    RESTATED.split(' ').any(|name| name == original.type_name()) && original.type_name() != copy.type_name()
+    original.is_one_of(RESTATED) && original.type_name() != copy.type_name()
 }
 
 impl<'a> Pair<'a> {

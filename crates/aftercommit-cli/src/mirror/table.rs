@@ -137,6 +137,11 @@ impl Column {
         self.family.rsplit('.').next().unwrap_or_default()
     }
 
+    /// Whether its [type's name](Self::type_name) is in this list, which spaces separate.
+    pub(crate) fn is_one_of(&self, types: &str) -> bool {
+        types.split(' ').any(|name| name == self.type_name())
+    }
+
     /// PostgreSQL: whether its elements are of a domain, of which [`data_type`](Self::data_type) has the base type.
     pub(crate) fn is_domain_array(&self) -> bool {
         let declared = self.cast.split([' ', '[']).next().unwrap_or_default();

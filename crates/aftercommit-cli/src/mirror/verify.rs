@@ -14,11 +14,12 @@ use aftercommit::admin::Admin;
 use aftercommit::admin::status::Kind::{MirrorDiffers, Unknown};
 use aftercommit::core::facts::{Loss, LossKind};
 use aftercommit::inbox::control::facts::RecordedLoss;
+use aftercommit::sql::sqlx;
 
 use self::columns::Compared;
 use self::recheck::Recheck;
 pub(super) use self::report::Outcome;
-use super::pair::{Databases, Pair, is_restated, reader};
+use super::pair::{Databases, Pair, READ_ADVICE, is_restated, reader};
 use super::target::reader::{Reader, Selection};
 use crate::error::CliError;
 use crate::output;
@@ -26,7 +27,6 @@ use crate::output;
 /// Indexes into the arrays that have a value for each table.
 const ORIGINAL: usize = 0;
 const COPY: usize = 1;
-const SIDES: [&str; 2] = ["the original", "the copy"];
 
 const STATUS_ADVICE: &str =
     "fix the cause named above; the role needs SELECT, INSERT, UPDATE and DELETE on inbox_losses";
@@ -87,6 +87,10 @@ pub(super) async fn run(
         outcome.causes = causes(&admin, &outcome.source, subscription.consumer.as_str()).await;
     }
     Ok(outcome)
+}
+
+fn read_failed(side: usize) -> impl FnOnce(sqlx::Error) -> CliError {
+    CliError::context_or(["failed to read the original", "failed to read the copy"][side], READ_ADVICE)
 }
 
 /// What the status says about the mirror. One that is stopped or blocked differs only until it continues.

@@ -4,15 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{MAX_DEPTH, number, temporal};
+use super::temporal::{self, SECOND};
+use super::{MAX_DEPTH, number};
 use crate::json::object::{Object, items, text};
 use crate::mapping::schema::Temporal;
 use crate::mapping::{NANOS_PER_DAY, nanoseconds};
 use crate::mirror::datum::Datum;
 use crate::mirror::encode::{BYTES, Decimal};
 use crate::mirror::table::Kind;
-
-const SECOND: i128 = 1_000_000_000;
 
 /// `None` if the text is no such value, or if text is all that is known about the kind.
 pub(crate) fn scalar(text: &str, kind: Kind) -> Option<Datum> {

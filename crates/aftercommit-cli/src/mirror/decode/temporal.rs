@@ -6,7 +6,7 @@ use crate::mapping::{NANOS_PER_DAY, nanoseconds, scaled};
 use crate::mirror::datum::Datum;
 use crate::mirror::table::Kind;
 
-const SECOND: i128 = 1_000_000_000;
+pub(super) const SECOND: i128 = 1_000_000_000;
 /// The JDBC driver's marks for `infinity` and `-infinity`. Debezium takes them as microseconds, then converts them to its unit.
 const INFINITIES: [i128; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
 

@@ -57,7 +57,8 @@ impl Syntax {
     /// The update of an existing record changes nothing, but waits for its creator and locks it.
     fn lock(&self, scope: &Scope, names: &[String]) -> String {
         let names = Vec::from_iter(names.iter().map(|name| self.text(name)));
-        let (consumer, source) = (self.text(scope.consumer.as_str()), self.text(&scope.source));
+        let consumer = self.text(scope.consumer.as_str());
+        let source = self.text(&scope.source);
         let rows = names.iter().map(|name| format!("({consumer}, {source}, {name}, '', {})", self.now));
         let insert = insert(scope) + &Vec::from_iter(rows).join(", ");
         if !self.is_mysql {

@@ -1,7 +1,12 @@
 //! Reads an original or a copy, with no privilege but SELECT. Each call is one short transaction, so no snapshot lasts.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use aftercommit::sql::sqlx;
 use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
+use futures_util::stream::BoxStream;
 
 use super::Rows;
 use crate::mirror::change::Key;
@@ -64,21 +69,32 @@ impl Selection {
         Rows { columns: self.columns[..self.key_len()].iter().collect(), values: values.collect() }
     }
 
-    /// `text` gives each column's value.
-    pub(super) fn row<T: AsRef<str>>(
+    /// Passes each row to `take` until that returns `false`, and returns the last one that it took. `text` reads a row's nth value.
+    pub(super) async fn read<R>(
         &self,
-        buffer: &mut Vec<u8>,
-        text: impl Fn(usize) -> Result<Option<T>, sqlx::Error>,
-    ) -> Result<TextRow, sqlx::Error> {
-        let mut pack = |places: std::ops::Range<usize>| {
-            buffer.clear();
-            for place in places {
-                buffer.extend_from_slice(text(place)?.as_ref().map_or(&[NULL], |it| it.as_ref().as_bytes()));
-                buffer.push(END);
+        mut rows: BoxStream<'_, Result<R, sqlx::Error>>,
+        text: impl for<'r> Fn(&'r R, usize) -> Result<Option<Cow<'r, str>>, sqlx::Error>,
+        mut take: impl FnMut(&R, TextRow) -> Result<bool, sqlx::Error>,
+    ) -> Result<Option<R>, sqlx::Error> {
+        let mut buffer = Vec::new();
+        let mut last_taken = None;
+        while let Some(row) = rows.try_next().await? {
+            let mut pack = |places: Range<usize>| {
+                buffer.clear();
+                for place in places {
+                    buffer.extend_from_slice(text(&row, place)?.as_deref().map_or(&[NULL], str::as_bytes));
+                    buffer.push(END);
+                }
+                Ok::<_, sqlx::Error>(Cells(buffer.as_slice().into()))
+            };
+            let key = pack(0..self.key_len())?;
+            let values = pack(self.key_len()..self.columns.len())?;
+            if !take(&row, TextRow { key, values })? {
+                break;
             }
-            Ok::<_, sqlx::Error>(Cells(buffer.as_slice().into()))
-        };
-        Ok(TextRow { key: pack(0..self.key_len())?, values: pack(self.key_len()..self.columns.len())? })
+            last_taken = Some(row);
+        }
+        Ok(last_taken)
     }
 }
 

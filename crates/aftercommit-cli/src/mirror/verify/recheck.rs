@@ -12,12 +12,12 @@ use aftercommit::sql::sqlx;
 use tokio::time::{Instant, sleep};
 
 use super::report::{Difference, Outcome};
-use super::{COPY, ORIGINAL, SIDES, Side, Tables};
+use super::{COPY, ORIGINAL, Side, Tables, read_failed};
 use crate::database::Database;
 use crate::error::CliError;
 use crate::mirror::change::Key;
 use crate::mirror::history::Progress;
-use crate::mirror::pair::{READ_ADVICE, records};
+use crate::mirror::pair::records;
 use crate::mirror::state::{PARTITION, Partition, parse};
 use crate::mirror::target::reader::{Cells, TextRow};
 use crate::output;
@@ -172,6 +172,9 @@ impl<'a> Recheck<'a> {
     }
 
     async fn decide(&mut self) -> Result<(), CliError> {
+        if self.suspects.is_empty() {
+            return Ok(());
+        }
         let elapsed = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(0);
         let found_at = self.tables.sides[ORIGINAL].selection.located.now + elapsed;
         let mut suspects = std::mem::take(&mut self.suspects);
@@ -259,8 +262,7 @@ impl<'a> Recheck<'a> {
                         batches.extend(batch.chunks(batch.len().div_ceil(2)));
                     }
                 }
-                result => result
-                    .map_err(CliError::context_or(format!("failed to read {}", SIDES[side]), READ_ADVICE))?,
+                result => result.map_err(read_failed(side))?,
             }
         }
         Ok(rows)

@@ -101,12 +101,12 @@ impl Outcome {
     }
 
     fn repairs(&self) -> Vec<String> {
+        if self.is_equal() {
+            return Vec::new();
+        }
         let mut steps = Vec::from_iter(
             self.causes.iter().map(|cause| format!("first see `aftercommit status`: {cause}")),
         );
-        if self.is_equal() {
-            return steps;
-        }
         steps.push("run `aftercommit mirror check` with --connector, and fix what it names".to_owned());
         if !self.missing_columns.is_empty() {
             steps.push(

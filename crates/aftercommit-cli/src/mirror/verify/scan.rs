@@ -9,9 +9,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::recheck::Recheck;
-use super::{COPY, ORIGINAL, SIDES, Side, Tables};
+use super::{COPY, ORIGINAL, Side, Tables, read_failed};
 use crate::error::CliError;
-use crate::mirror::pair::READ_ADVICE;
 use crate::mirror::target::reader::{Cells, TextRow};
 
 const FIRST_PAGE_ROWS: usize = 100;
@@ -44,8 +43,7 @@ pub(super) async fn run(tables: &Tables, recheck: &mut Recheck<'_>) -> Result<()
         let Some(side) = unfinished.min_by_key(|side| scans[*side].shared) else { break };
         // Only an empty page is the end, so a task that has failed cannot shorten a table.
         let page = scans[side].pages.recv().await.unwrap_or(Err(sqlx::Error::WorkerCrashed));
-        let page =
-            page.map_err(CliError::context_or(format!("failed to read {}", SIDES[side]), READ_ADVICE))?;
+        let page = page.map_err(read_failed(side))?;
         scans[side].is_finished = page.is_empty();
         scans[side].shared += page.len();
         recheck.count_rows(side, page.len());

@@ -85,7 +85,9 @@ impl<S: MirrorStore> Writer<'_, S> {
         for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
             let all = self.take_deferred(&name).await?;
             // Many rows often wait for the same one.
-            if self.try_write(&Vec::from_iter(all.iter().map(|it| &it.change))).await?.is_ok() {
+            if all.len() > 1
+                && self.try_write(&Vec::from_iter(all.iter().map(|it| &it.change))).await?.is_ok()
+            {
                 written += all.len();
                 continue;
             }

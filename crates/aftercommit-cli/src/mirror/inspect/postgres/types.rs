@@ -46,15 +46,11 @@ const WITHOUT_FULL_IDENTITY: &str = "SELECT c.oid::regclass::text FROM pg_class 
     AND ($2::boolean OR NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate \
         AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))) ORDER BY c.oid";
 
-fn is_in(list: &str, column: &Column) -> bool {
-    list.split(' ').any(|name| name == column.type_name())
-}
-
 fn lacks_placeholder(column: &Column) -> bool {
     if column.is_array {
         !ARRAYS_WITH_PLACEHOLDER.contains(&column.cast.as_str())
     } else {
-        is_in(LARGE_STRUCTURES, column)
+        column.is_one_of(LARGE_STRUCTURES)
     }
 }
 
@@ -94,7 +90,7 @@ pub(super) async fn findings(inspection: &Inspection<'_>) -> Result<Vec<Finding>
                 "when another column is updated, a large value of it arrives as NULL or stops the connector";
             risk(what, &format!("run {statements}"));
         }
-        let is_string = is_in(STRINGS, column) || !column.is_array && is_in(SCALAR_STRINGS, column);
+        let is_string = column.is_one_of(STRINGS) || !column.is_array && column.is_one_of(SCALAR_STRINGS);
         let is_unknown = column.is_domain_array()
             || column.kind == Kind::Other && !is_string && !is_enum && !column.mentions(&["hstore"]);
         let has_type = |copy: &Column| {
@@ -133,7 +129,7 @@ fn refusal(column: &Column, is_nested: bool) -> Option<&'static str> {
             "the connector converts a time with a zone to UTC, which loses its offset"
         }
         _ if is_array_of("time") => "the connector cuts the times in an array to milliseconds",
-        _ if column.is_array && is_in(UNPUBLISHED_ARRAYS, column) => {
+        _ if column.is_array && column.is_one_of(UNPUBLISHED_ARRAYS) => {
             "the connector does not publish an array of this type"
         }
         Kind::Bits { length: None } => "the connector omits the length of a varying bit string",

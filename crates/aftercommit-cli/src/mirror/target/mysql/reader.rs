@@ -1,9 +1,11 @@
 //! [`Reader`] on MySQL and MariaDB.
 
+use std::borrow::Cow;
+
 use aftercommit::sql::MySqlInbox;
+use aftercommit::sql::sqlx::mysql::MySqlRow;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Row as _};
 use async_trait::async_trait;
-use futures_util::TryStreamExt as _;
 
 use super::{as_text, comparable, definition, find, join, json, query, text};
 use crate::mirror::change::Key;
@@ -64,16 +66,10 @@ impl Reader for MySqlInbox {
         );
         let query = cursor.iter().fold(query("SELECT", &sql, &columns), |query, it| query.bind(it).bind(it));
         let mut tx = self.pool().begin_with(BEGIN).await?;
-        let mut rows = query.fetch(&mut *tx);
-        let mut buffer = Vec::new();
-        let mut last_kept = None;
-        while let Some(row) = rows.try_next().await? {
-            if !keep(selection.row(&mut buffer, |n| text(&row, n, columns[n]))?) {
-                break;
-            }
-            last_kept = Some(row);
-        }
-        drop(rows);
+        let rows = query.fetch(&mut *tx);
+        let last_kept = selection
+            .read(rows, |row, n| Ok(text(row, n, columns[n])?.map(Cow::Owned)), |_, row| Ok(keep(row)))
+            .await?;
         if let Some(row) = last_kept {
             cursor.clear();
             for (index, (n, column)) in order.into_iter().enumerate() {
@@ -91,13 +87,13 @@ impl Reader for MySqlInbox {
         let sql =
             format!("{}, v.n FROM {} LIMIT {}", as_text(&columns), join(table, &keys.columns), u32::MAX);
         let mut tx = self.pool().begin_with(BEGIN).await?;
-        let mut rows = query("SELECT", &sql, &columns).bind(json(table, &keys.values)?).fetch(&mut *tx);
-        let mut buffer = Vec::new();
-        while let Some(row) = rows.try_next().await? {
+        let rows = query("SELECT", &sql, &columns).bind(json(table, &keys.values)?).fetch(&mut *tx);
+        let take = |row: &MySqlRow, values| {
             let number: u32 = row.try_get_unchecked(columns.len())?;
-            found(number as usize - 1, selection.row(&mut buffer, |n| text(&row, n, columns[n]))?);
-        }
-        drop(rows);
+            found(number as usize - 1, values);
+            Ok(true)
+        };
+        selection.read(rows, |row, n| Ok(text(row, n, columns[n])?.map(Cow::Owned)), take).await?;
         tx.commit().await
     }
 

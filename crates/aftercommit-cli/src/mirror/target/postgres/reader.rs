@@ -1,9 +1,11 @@
 //! [`Reader`] on PostgreSQL.
 
+use std::borrow::Cow;
+
 use aftercommit::sql::PgInbox;
+use aftercommit::sql::sqlx::postgres::PgRow;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Postgres, Row as _, Transaction};
 use async_trait::async_trait;
-use futures_util::TryStreamExt as _;
 
 use super::{BY_INDEX, EXACT_OUTPUT, as_text, from_join, via, with_rows};
 use crate::mirror::change::Key;
@@ -28,6 +30,10 @@ async fn begin(store: &PgInbox, settings: &str) -> Result<Transaction<'static, P
         .pool()
         .begin_with(AssertSqlSafe(format!("BEGIN READ ONLY; {EXACT_OUTPUT}; {SETTINGS}; {settings}")))
         .await
+}
+
+fn text(row: &PgRow, n: usize) -> Result<Option<Cow<'_, str>>, sqlx::Error> {
+    Ok(row.try_get_unchecked::<Option<&str>, _>(n)?.map(Cow::Borrowed))
 }
 
 #[async_trait]
@@ -68,16 +74,7 @@ impl Reader for PgInbox {
         let query =
             cursor.iter().fold(sqlx::query(AssertSqlSafe(sql)).persistent(false), |query, it| query.bind(it));
         let mut tx = begin(self, BY_INDEX).await?;
-        let mut rows = query.fetch(&mut *tx);
-        let mut buffer = Vec::new();
-        let mut last_kept = None;
-        while let Some(row) = rows.try_next().await? {
-            if !keep(selection.row(&mut buffer, |n| row.try_get_unchecked::<Option<&str>, _>(n))?) {
-                break;
-            }
-            last_kept = Some(row);
-        }
-        drop(rows);
+        let last_kept = selection.read(query.fetch(&mut *tx), text, |_, row| Ok(keep(row))).await?;
         if let Some(row) = last_kept {
             *cursor = order.iter().map(|(n, _)| row.try_get(*n)).collect::<Result<_, _>>()?;
         }
@@ -92,16 +89,12 @@ impl Reader for PgInbox {
             from_join(&selection.located.table, &keys)
         );
         let mut tx = begin(self, BY_INDEX).await?;
-        let mut rows = with_rows(&keys.columns, &keys.values, &sql).fetch(&mut *tx);
-        let mut buffer = Vec::new();
-        while let Some(row) = rows.try_next().await? {
+        let take = |row: &PgRow, values| {
             let number: i64 = row.try_get(selection.columns.len())?;
-            found(
-                number as usize - 1,
-                selection.row(&mut buffer, |n| row.try_get_unchecked::<Option<&str>, _>(n))?,
-            );
-        }
-        drop(rows);
+            found(number as usize - 1, values);
+            Ok(true)
+        };
+        selection.read(with_rows(&keys.columns, &keys.values, &sql).fetch(&mut *tx), text, take).await?;
         tx.commit().await
     }
 

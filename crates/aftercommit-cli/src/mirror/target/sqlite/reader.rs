@@ -1,10 +1,12 @@
 //! [`Reader`] on SQLite, which holds only copies.
 
+use std::borrow::Cow;
+
 use aftercommit::sql::SqliteInbox;
+use aftercommit::sql::sqlx::sqlite::SqliteRow;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Row as _};
 use aftercommit_diagnostics::DatabaseKind::Sqlite;
 use async_trait::async_trait;
-use futures_util::TryStreamExt as _;
 
 use super::{TABLE, bind, collate, from_join, statement, text};
 use crate::mirror::change::Key;
@@ -52,15 +54,11 @@ impl Reader for SqliteInbox {
             .iter()
             .zip(&order)
             .fold(query, |query, (value, (_, column))| bind(query, Some(value), column));
-        let mut rows = query.fetch(self.pool());
-        let mut buffer = Vec::new();
-        let mut last_kept = None;
-        while let Some(row) = rows.try_next().await? {
-            if !keep(selection.row(&mut buffer, |n| text(&row, n, &selection.columns[n]))?) {
-                break;
-            }
-            last_kept = Some(row);
-        }
+        let columns = &selection.columns;
+        let rows = query.fetch(self.pool());
+        let last_kept = selection
+            .read(rows, |row, n| Ok(text(row, n, &columns[n])?.map(Cow::Owned)), |_, row| Ok(keep(row)))
+            .await?;
         if let Some(row) = last_kept {
             let value = |(n, column): &(usize, &Column)| Ok(text(&row, *n, column)?.unwrap_or_default());
             *cursor = order.iter().map(value).collect::<Result<_, sqlx::Error>>()?;
@@ -80,13 +78,14 @@ impl Reader for SqliteInbox {
             selection.key_len(),
             from_join(&selection.located.table, &keys)
         );
-        let mut rows = statement(&sql, &keys.columns, &keys.values).fetch(self.pool());
-        let mut buffer = Vec::new();
-        while let Some(row) = rows.try_next().await? {
-            let index: u32 = row.try_get(selection.columns.len())?;
-            found(index as usize, selection.row(&mut buffer, |n| text(&row, n, &selection.columns[n]))?);
-        }
-        Ok(())
+        let columns = &selection.columns;
+        let rows = statement(&sql, &keys.columns, &keys.values).fetch(self.pool());
+        let take = |row: &SqliteRow, values| {
+            let index: u32 = row.try_get(columns.len())?;
+            found(index as usize, values);
+            Ok(true)
+        };
+        selection.read(rows, |row, n| Ok(text(row, n, &columns[n])?.map(Cow::Owned)), take).await.map(drop)
     }
 
     async fn query(&self, sql: &str, parameters: &[&str]) -> Result<Vec<Vec<String>>, sqlx::Error> {
