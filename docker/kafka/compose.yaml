@@ -17,7 +17,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: OPERATOR://127.0.0.1:25492
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: OPERATOR:PLAINTEXT,CONTROLLER:PLAINTEXT
       KAFKA_LOG_DIRS: /var/lib/kafka/data
-      # As in xtask/src/services/kafka/config.rs, which a test compares with these.
+      # As in integration-tests/servers/src/services/kafka/config.rs, which a test compares with these.
       KAFKA_AUTO_CREATE_TOPICS_ENABLE: "false"
       KAFKA_BROKER_SESSION_TIMEOUT_MS: 9000
       KAFKA_BROKER_HEARTBEAT_INTERVAL_MS: 400

@@ -15,7 +15,7 @@ services:
       PULSAR_PREFIX_brokerServicePort: 25494
       PULSAR_PREFIX_webServicePort: 25495
       PULSAR_PREFIX_advertisedAddress: 127.0.0.1
-      # As in xtask/src/services/pulsar/config.rs, which a test compares with these.
+      # As in integration-tests/servers/src/services/pulsar/config.rs, which a test compares with these.
       PULSAR_PREFIX_clusterName: standalone
       PULSAR_PREFIX_allowAutoTopicCreation: "false"
       PULSAR_PREFIX_brokerDeleteInactiveTopicsEnabled: "false"

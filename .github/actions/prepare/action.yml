@@ -15,4 +15,4 @@ runs:
     - uses: actions/cache@v4
       with:
         path: /var/tmp/aftercommit-programs-0
-        key: servers-${{ env.AFTERCOMMIT_ROCKETMQ_VERSION }}-${{ hashFiles('xtask/src/**') }}
+        key: servers-${{ env.AFTERCOMMIT_ROCKETMQ_VERSION }}-${{ hashFiles('xtask/src/**', 'integration-tests/servers/src/**') }}

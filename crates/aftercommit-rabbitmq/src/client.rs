@@ -232,7 +232,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn refused_connection_is_reported_even_before_the_handshake() {
-        let unused = xtask::ports::reserve().unwrap();
+        let unused = test_servers::ports::reserve().unwrap();
         let config = Config::new(&format!("amqp://127.0.0.1:{}", unused.get())).unwrap();
         let events = Arc::new(AtomicUsize::new(0));
         let subscriber = tracing_subscriber::registry().with(Preempt(Arc::clone(&events)));

@@ -4,9 +4,9 @@ use std::env::temp_dir;
 use std::process::ExitCode;
 
 use aftercommit_conformance::trial;
+use test_servers::services::mysql::Flavor;
 use test_support::sql::{broker, mysql, postgres, sqlite};
 use test_support::suites::{self, AnyOutboxFixture, AnyStore, AnyStoreFixture};
-use xtask::services::mysql::Flavor;
 
 fn main() -> ExitCode {
     let pg_store = AnyStoreFixture::new(postgres::Fixture, AnyStore::full);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit::Subscription;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, PgConnection};
-use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::process::{Process, Project, until};
 use crate::scenarios::{self, block_on};
@@ -105,7 +105,7 @@ channel.connection.close()
 #[test]
 fn readme_consumer_applies_each_order_from_pika_once() {
     readme_consumer(1, |project| {
-        let mut python = Command::new(xtask::python::with_pika().unwrap());
+        let mut python = Command::new(test_servers::python::with_pika().unwrap());
         assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());
     });
 }

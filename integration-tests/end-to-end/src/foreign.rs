@@ -14,7 +14,7 @@ use tokio::time::timeout;
 #[must_use]
 pub fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
     let mut command = Command::from(python);
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign").join(name)).args(args);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../foreign").join(name)).args(args);
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::piped())
@@ -49,11 +49,11 @@ impl Script {
     /// Starts `foreign/NAME`.
     #[must_use]
     pub fn start(name: &str, args: &[&str]) -> Self {
-        let python = xtask::python::with_pika().unwrap_or_else(|error| panic!("{error}"));
+        let python = test_servers::python::with_pika().unwrap_or_else(|error| panic!("{error}"));
         Self::start_with(process::Command::new(python), name, args)
     }
 
-    /// Like [`Self::start`], with another interpreter from [`xtask::python`].
+    /// Like [`Self::start`], with another interpreter from [`test_servers::python`].
     #[must_use]
     pub fn start_with(python: process::Command, name: &str, args: &[&str]) -> Self {
         let mut child = command(python, name, args)

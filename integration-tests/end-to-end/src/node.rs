@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use xtask::services::{kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::until::{TIMEOUT, until};
 
@@ -29,7 +29,7 @@ impl<N: Send + Sync + 'static> Private<N> {
     /// Runs a blocking operation on the server.
     pub async fn call<T: Send + 'static>(
         &self,
-        what: impl FnOnce(&N) -> xtask::Result<T> + Send + 'static,
+        what: impl FnOnce(&N) -> test_servers::Result<T> + Send + 'static,
     ) -> T {
         let node = self.clone();
         blocking(move || what(&node)).await
@@ -57,7 +57,7 @@ impl Private<rabbitmq::Node> {
     }
 }
 
-async fn blocking<T: Send + 'static>(what: impl FnOnce() -> xtask::Result<T> + Send + 'static) -> T {
+async fn blocking<T: Send + 'static>(what: impl FnOnce() -> test_servers::Result<T> + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(what).await.expect("no panic");
     done.unwrap_or_else(|error| panic!("{error}"))
 }

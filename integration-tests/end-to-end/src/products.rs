@@ -55,14 +55,14 @@ impl Product {
     /// The URL for a test of this name.
     #[must_use]
     pub fn url(self, test: &str) -> String {
-        let known = |url: xtask::Result<String>| url.expect("AFTERCOMMIT_PORT_BASE");
+        let known = |url: test_servers::Result<String>| url.expect("AFTERCOMMIT_PORT_BASE");
         match self {
             Self::SqlQueue => format!("sqlqueue:{}", file(test).display()),
-            Self::RabbitMq => known(xtask::services::rabbitmq::url()),
-            Self::Classic => format!("{}?queue_type=classic", known(xtask::services::rabbitmq::url())),
-            Self::Kafka => known(xtask::services::kafka::url()),
-            Self::Pulsar => known(xtask::services::pulsar::url()),
-            Self::RocketMq => known(xtask::services::rocketmq::url()),
+            Self::RabbitMq => known(test_servers::services::rabbitmq::url()),
+            Self::Classic => format!("{}?queue_type=classic", known(test_servers::services::rabbitmq::url())),
+            Self::Kafka => known(test_servers::services::kafka::url()),
+            Self::Pulsar => known(test_servers::services::pulsar::url()),
+            Self::RocketMq => known(test_servers::services::rocketmq::url()),
         }
     }
 

@@ -31,7 +31,7 @@ impl std::fmt::Debug for Queue {
 impl Queue {
     /// A queue on the server that all tests share, for a consumer of the same name.
     pub async fn shared(name: &str) -> Self {
-        Self::on(&xtask::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"), name, name).await
+        Self::on(&test_servers::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"), name, name).await
     }
 
     /// A queue on another server, for a consumer of this name.

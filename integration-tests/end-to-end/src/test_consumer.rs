@@ -103,7 +103,7 @@ pub fn id(message: &Message) -> String {
 
 /// Creates a schema on the shared server.
 pub async fn database() -> Result<Database, BoxError> {
-    Ok(Database::create(&xtask::services::postgres::url()?, "cases").await)
+    Ok(Database::create(&test_servers::services::postgres::url()?, "cases").await)
 }
 
 pub type Tune = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;

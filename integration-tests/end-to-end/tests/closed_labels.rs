@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use aftercommit_conformance::inbox::InboxFixture as _;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, handler_fn, metric};
-use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use sqlx::sqlite::SqliteConnection;
 

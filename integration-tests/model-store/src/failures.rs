@@ -11,13 +11,13 @@ mod successors;
 pub(crate) mod table;
 
 // These have no SQL, so the model runs the product's code. A dependency on that crate would need them to be public.
-#[path = "../../crates/aftercommit-sql/src/failures/changed_keys.rs"]
+#[path = "../../../crates/aftercommit-sql/src/failures/changed_keys.rs"]
 mod changed_keys;
-#[path = "../../crates/aftercommit-sql/src/failures/envelope.rs"]
+#[path = "../../../crates/aftercommit-sql/src/failures/envelope.rs"]
 mod envelope;
-#[path = "../../crates/aftercommit-sql/src/failures/marks.rs"]
+#[path = "../../../crates/aftercommit-sql/src/failures/marks.rs"]
 pub(crate) mod marks;
-#[path = "../../crates/aftercommit-sql/src/failures/selection.rs"]
+#[path = "../../../crates/aftercommit-sql/src/failures/selection.rs"]
 mod selection;
 
 use aftercommit_core::{ConsumerName, StoreError};

@@ -18,9 +18,9 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
+use test_servers::services::pulsar::{Operator, Start};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use xtask::services::pulsar::{Operator, Start};
 
 use self::server::{NODES, ProxiedRoute, Server, route_config};
 use crate::message::set_envelope_headers;

@@ -15,9 +15,9 @@ use async_trait::async_trait;
 use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+use test_servers::services::rabbitmq::Operator;
 use time::format_description::well_known::Rfc3339;
 use tokio::task::spawn_blocking;
-use xtask::services::rabbitmq::Operator;
 
 use self::server::{NODES, Server};
 

@@ -16,8 +16,8 @@ use aftercommit_core::{
 use aftercommit_rocketmq::Config;
 use aftercommit_rocketmq::internal::Names;
 use async_trait::async_trait;
+use test_servers::services::rocketmq::Node;
 use time::format_description::well_known::Rfc3339;
-use xtask::services::rocketmq::Node;
 
 use self::server::{CLUSTER_MODE, LOCAL_MODE, Server};
 use crate::message::set_envelope_headers;

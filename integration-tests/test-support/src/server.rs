@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::BoxError;
+use test_servers::services::kafka::Proxied;
 use tokio::task::spawn_blocking;
-use xtask::services::kafka::Proxied;
 
 /// Enough for all concurrent tests with two consumers each. A test returns its listeners when it ends.
 const LISTENERS: usize = 24;
@@ -56,7 +56,7 @@ impl<N: Send + Sync + 'static, O: Send + Sync + 'static> Server<N, O> {
     /// Runs a blocking operation with the administrative client.
     pub async fn operate<T: Send + 'static>(
         self: &Arc<Self>,
-        operation: impl FnOnce(&O) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&O) -> test_servers::Result<T> + Send + 'static,
     ) -> Result<T, BoxError> {
         let server = Arc::clone(self);
         Ok(spawn_blocking(move || operation(&server.operator)).await??)
@@ -65,7 +65,7 @@ impl<N: Send + Sync + 'static, O: Send + Sync + 'static> Server<N, O> {
     /// Runs a blocking operation on the node itself.
     pub async fn control<T: Send + 'static>(
         self: &Arc<Self>,
-        operation: impl FnOnce(&N) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&N) -> test_servers::Result<T> + Send + 'static,
     ) -> Result<T, BoxError> {
         let server = Arc::clone(self);
         Ok(spawn_blocking(move || operation(&server.node)).await??)

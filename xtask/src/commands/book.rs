@@ -1,7 +1,7 @@
 //! `cargo xtask book`: builds the manual and checks the links of the result.
 
-use xtask::programs::on_path;
-use xtask::{Error, Result, conda};
+use test_servers::programs::on_path;
+use test_servers::{Error, Result, conda};
 
 use super::cargo::{output, root};
 use super::setup::{self, tool};

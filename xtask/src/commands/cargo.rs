@@ -1,7 +1,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::environment;
 

@@ -1,8 +1,8 @@
 use std::process::Command;
 use std::time::Instant;
 
-use xtask::programs::on_path;
-use xtask::{Error, Result, conda};
+use test_servers::programs::on_path;
+use test_servers::{Error, Result, conda};
 
 use super::cargo::{Compiler, cargo, cargo_test, output, root};
 use super::failures::Failures;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::root;
 use super::metadata::Package;
@@ -25,21 +25,22 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
-        "core" | "xtask" => Some(vec![]),
+        "core" | "test-servers" => Some(vec![]),
+        "xtask" => Some(vec!["test-servers"]),
         "inbox" | "outbox" | "avro" => Some(vec!["core"]),
         "sql" | "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         "console" => Some(vec!["core", "inbox", "outbox", "admin"]),
         broker if BROKERS.contains(&broker) => Some(vec!["core"]),
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
-        "diagnostics" | "manual-tests" => Some(vec![""]),
+        "diagnostics" | "book-tests" => Some(vec![""]),
         "model-store" => Some(vec!["core", "inbox"]),
         "simulation" => Some(vec!["", "core", "inbox", "memory", "model-store"]),
         "examples" => with(&[]),
-        "bench" => with(&["xtask"]),
-        "test-support" => with(&["model-store", "xtask"]),
+        "bench" => with(&["test-servers"]),
+        "test-support" => with(&["model-store", "test-servers"]),
         "lab" => with(&["diagnostics"]),
-        "integration-tests" => with(&["lab", "xtask"]),
+        "end-to-end" => with(&["lab", "test-servers"]),
         "cli" => with(&["diagnostics", "lab", "bench"]),
         _ => None,
     }
@@ -160,8 +161,8 @@ mod tests {
             ("aftercommit", &["aftercommit-inbox", "aftercommit-rabbitmq", "aftercommit-sql"]),
             ("aftercommit-cli", &["aftercommit", "aftercommit-diagnostics", "aftercommit-lab"]),
             (
-                "aftercommit-integration-tests",
-                &["aftercommit", "aftercommit-conformance", "aftercommit-xtask", "lapin"],
+                "aftercommit-end-to-end",
+                &["aftercommit", "aftercommit-conformance", "aftercommit-test-servers", "lapin"],
             ),
             ("aftercommit-xtask", &["serde_json"]),
         ] {
@@ -192,7 +193,7 @@ mod tests {
             ("aftercommit", "aftercommit-conformance"),
             ("aftercommit", "aftercommit-cli"),
             ("aftercommit-diagnostics", "aftercommit-lab"),
-            ("aftercommit-integration-tests", "aftercommit-cli"),
+            ("aftercommit-end-to-end", "aftercommit-cli"),
             ("aftercommit-model-store", "aftercommit-sql"),
             ("aftercommit-inbox", "aftercommit-model-store"),
             ("aftercommit-simulation", "sqlx"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::{cargo, cargo_for_tests, output};
 use super::metadata::Package;

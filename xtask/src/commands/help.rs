@@ -1,4 +1,4 @@
-use xtask::services::ALL;
+use test_servers::services::ALL;
 
 const COMMANDS: &[(&str, &str, &str)] = &[
     (

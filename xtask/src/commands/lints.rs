@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 
 use serde_json::Value;
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::{Compiler, cargo_test, could_not_start, has_clippy};
 

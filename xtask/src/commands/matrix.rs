@@ -6,7 +6,7 @@ mod page;
 
 use std::fs;
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::{Compiler, root};
 use super::setup;

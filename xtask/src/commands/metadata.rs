@@ -1,7 +1,7 @@
 //! The workspace's packages, from `cargo metadata`.
 
 use serde_json::Value;
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::{cargo, output};
 

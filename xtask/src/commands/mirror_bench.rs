@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use xtask::services::{connect, kafka, postgres};
-use xtask::{Error, Result, python};
+use test_servers::services::{connect, kafka, postgres};
+use test_servers::{Error, Result, python};
 
 use super::cargo::{root, succeeds};
 use super::{run, servers};
 
-const SCRIPTS: &str = "crates/aftercommit-bench";
+const SCRIPTS: &str = "integration-tests/bench";
 const PACKAGES: &[&str] = &["confluent-kafka[avro]==2.16.2", "psycopg[binary]==3.3.11"];
 
 /// The heap, collector and compiler options of Kafka's connect-standalone.sh.

@@ -19,7 +19,7 @@ mod setup;
 mod testing;
 mod totals;
 
-use xtask::Result;
+use test_servers::Result;
 
 /// Runs the command; returns whether it succeeded.
 pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
@@ -40,6 +40,8 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "simulate" => run::simulate(rest),
         "soak" => run::soak(rest),
         "help" | "--help" | "-h" => Ok(help::print()),
-        unknown => Err(xtask::Error::new(format!("unknown command {unknown}: see `cargo xtask --help`"))),
+        unknown => {
+            Err(test_servers::Error::new(format!("unknown command {unknown}: see `cargo xtask --help`")))
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use xtask::{Result, python};
+use test_servers::{Result, python};
 
 use super::cargo::{output, root};
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use xtask::Result;
+use test_servers::Result;
 
 use super::cargo::{cargo, root, succeeds};
 use super::servers;
@@ -36,7 +36,7 @@ pub(crate) fn simulate(args: &[String]) -> Result<bool> {
 /// `cargo xtask soak --services [--product rabbitmq|kafka] [--minutes N] [--orders N] [--seed S]`, the same.
 /// `cargo xtask soak --outage [--product NAME]`, with databases of its own and, for one part, the brokers that tests share.
 pub(crate) fn soak(args: &[String]) -> Result<bool> {
-    let mut cargo = cargo(&["run", "--package", "aftercommit-integration-tests", "--bin", "soak", "--"]);
+    let mut cargo = cargo(&["run", "--package", "aftercommit-end-to-end", "--bin", "soak", "--"]);
     if args.first().is_some_and(|arg| arg == "--outage") {
         servers::provide(&mut cargo)?;
     }

@@ -1,7 +1,7 @@
 use std::process::Command;
 
-use xtask::services::{self, ServerSet, Service};
-use xtask::{Error, Result};
+use test_servers::services::{self, ServerSet, Service};
+use test_servers::{Error, Result};
 
 /// `cargo xtask services up|down|status [NAME...]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {

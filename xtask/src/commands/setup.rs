@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use xtask::programs::on_path;
-use xtask::services::Distribution;
-use xtask::{Error, Result, conda, python, services};
+use test_servers::programs::on_path;
+use test_servers::services::Distribution;
+use test_servers::{Error, Result, conda, python, services};
 
 use super::cargo::{cargo, could_not_start, root, succeeds};
 use super::python_checks;
@@ -114,8 +114,9 @@ fn missing(full: bool) -> Vec<Need> {
             python::with_pulsar_client().is_ok() || python::has_pip(),
         ),
     ];
-    let browser =
-        full.then(|| need("Chromium and ChromeDriver", &["chromium-driver"], xtask::browser::is_installed()));
+    let browser = full.then(|| {
+        need("Chromium and ChromeDriver", &["chromium-driver"], test_servers::browser::is_installed())
+    });
     let servers = services::for_tier(full).into_iter().map(|s| Need {
         what: s.name(),
         packages: s.packages(),

@@ -13,7 +13,7 @@ use std::io::Write as _;
 use std::process::Command;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::cargo::{cargo, output, root, succeeds};
 use super::environment::{self, TestEnvironment};

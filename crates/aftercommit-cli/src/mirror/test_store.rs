@@ -3,10 +3,10 @@
 /// Awaits `$body`, and then drops the schema.
 macro_rules! on_server {
     (Postgres, $($rest:tt)*) => {
-        on_server!(@ PgInbox, PgInboxOptions, xtask::services::postgres::url(), "CASCADE", $($rest)*)
+        on_server!(@ PgInbox, PgInboxOptions, test_servers::services::postgres::url(), "CASCADE", $($rest)*)
     };
     ($flavor:ident, $($rest:tt)*) => {
-        on_server!(@ MySqlInbox, MySqlInboxOptions, xtask::services::mysql::Flavor::$flavor.url(), "", $($rest)*)
+        on_server!(@ MySqlInbox, MySqlInboxOptions, test_servers::services::mysql::Flavor::$flavor.url(), "", $($rest)*)
     };
     (@ $inbox:ident, $options:ident, $url:expr, $cascade:literal, |$store:ident, $schema:ident| $body:expr) => {{
         let $schema = format!("cli_{}", uuid::Uuid::new_v4().simple());

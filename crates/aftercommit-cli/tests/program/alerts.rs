@@ -7,7 +7,7 @@ mod site;
 
 use std::collections::BTreeSet;
 
-use xtask::services::kafka::Node;
+use test_servers::services::kafka::Node;
 
 use self::site::{STORED, Site};
 

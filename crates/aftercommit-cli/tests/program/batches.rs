@@ -1,7 +1,7 @@
 //! `consume` with `max_batch` on PostgreSQL sends many messages together, with the results of one at a time.
 
 use serde_json::json;
-use xtask::services::postgres::{Node, NodeOptions, Pooler};
+use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::database::Database;
 use crate::job::Job;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
 use crate::run::{Output, assert_prints};
@@ -90,7 +90,7 @@ fn another_id_field_warns() {
 }
 
 fn rebuild_skips_the_outbox_statement(database: Option<String>) {
-    let broker = xtask::services::kafka::url().unwrap();
+    let broker = test_servers::services::kafka::url().unwrap();
     let topic = format!("rebuild-{}", uuid::Uuid::new_v4().simple());
     let settings = format!("source = '{topic}'\nid = '/id'\nfailures = 'database'\nmax_batch = 10");
     let job = Job::new(database, SCHEMA, &format!("{settings}\n{STATEMENTS}"));

@@ -57,7 +57,7 @@ fn lab_prints_the_expected_assertions_and_log() {
 #[cfg(all(feature = "kafka", feature = "pulsar", feature = "rocketmq", feature = "mysql"))]
 #[test]
 fn every_pair_of_broker_and_database_passes() {
-    use xtask::services::{kafka, mariadb, mysql, postgres, pulsar, rabbitmq, rocketmq};
+    use test_servers::services::{kafka, mariadb, mysql, postgres, pulsar, rabbitmq, rocketmq};
 
     // Without a URL, the lab creates a queue file or an SQLite file.
     let brokers = [

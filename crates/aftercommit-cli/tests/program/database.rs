@@ -38,7 +38,7 @@ impl Drop for Database {
 }
 
 fn shared() -> String {
-    xtask::services::postgres::url().unwrap()
+    test_servers::services::postgres::url().unwrap()
 }
 
 pub(crate) fn sql(url: &str, text: &str) -> Vec<String> {

@@ -68,7 +68,7 @@ fn unusable_listen_address_is_named() {
 #[cfg(feature = "postgres")]
 #[test]
 fn wait_ends_on_timeout_or_signal_and_skips_a_refused_login() {
-    let ((home, _), port) = (example_home(), xtask::ports::reserve().unwrap());
+    let ((home, _), port) = (example_home(), test_servers::ports::reserve().unwrap());
     let relay = [
         "relay",
         "--broker",
@@ -83,7 +83,7 @@ fn wait_ends_on_timeout_or_signal_and_skips_a_refused_login() {
     let mut waiting = Service::start(&home, &[&relay[..], &["--wait"]].concat());
     waiting.until_logged("waiting for a server");
     waiting.stop();
-    let unknown_role = xtask::services::postgres::url().unwrap().replacen("://", "://no-such-", 1);
+    let unknown_role = test_servers::services::postgres::url().unwrap().replacen("://", "://no-such-", 1);
     assert!(
         !home
             .run(&[&relay[..4], &[&unknown_role, "--wait", "20s"]].concat())

@@ -51,7 +51,7 @@ fn demo_refuses_file_paths_and_unknown_database_schemes() {
 #[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
 #[test]
 fn unreachable_broker_is_named() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     let broker = format!("amqp://user:secret@127.0.0.1:{port}");
     let location = format!("127.0.0.1:{port}");
@@ -66,7 +66,7 @@ fn unreachable_broker_is_named() {
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
 #[test]
 fn unreachable_database_is_named() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     let database = format!("postgres://user:secret@127.0.0.1:{port}/shop");
     let location = format!("PostgreSQL at 127.0.0.1:{port} cannot be reached");
@@ -78,7 +78,7 @@ fn unreachable_database_is_named() {
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
 #[test]
 fn refused_database_access_includes_the_reason() {
-    let url = xtask::services::postgres::url().unwrap();
+    let url = test_servers::services::postgres::url().unwrap();
     let database = format!("{}/no_such_database", &url[..url.rfind('/').unwrap()]);
     // The newline shows that the driver's "at line N" is not appended.
     fails(

@@ -40,7 +40,7 @@ fn with_path(url: &str, path: &str) -> String {
 
 #[test]
 fn refused_broker_access_advises_on_the_login_or_vhost() {
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     let wrong = url.replacen("guest:guest", "guest:secret", 1);
     assert_advice(&["demo", "--broker", &wrong], &["refused access", "check the user, password"]);
     let missing = with_path(&url, "no-such-host");
@@ -55,7 +55,7 @@ fn wrong_amqp_protocol_is_distinguished_from_a_closed_port() {
     let closing = mock_tcp(b"");
     assert_advice(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
     // TLS to a plain-text port.
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     assert_advice(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
     assert_advice(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[CHECK_RUNNING]);
 }
@@ -80,7 +80,7 @@ fn refused_database_access_is_advised_by_sqlstate() {
         assert_advice(&["demo", "--database", &url], &["nein danke", expected]);
         assert_advice(&["migrate", "--database", &url], &["nein danke", expected]);
     }
-    let url = with_path(&xtask::services::postgres::url().unwrap(), "no_such_database");
+    let url = with_path(&test_servers::services::postgres::url().unwrap(), "no_such_database");
     assert_advice(&["migrate", "--database", &url], &["createdb"]);
     assert_advice(
         &["migrate", "--database", &url.replacen("aftercommit@", "no_such_role@", 1)],
@@ -129,7 +129,7 @@ fn wrong_postgres_protocol_is_distinguished_from_a_closed_port() {
         assert_advice(&["migrate", "--database", &url], &[NOT_POSTGRES]);
     }
     assert_advice(&["demo", "--database", "postgres://u:secret@127.0.0.1:1/d"], &[CHECK_RUNNING]);
-    let url = format!("{}?sslmode=require", xtask::services::postgres::url().unwrap());
+    let url = format!("{}?sslmode=require", test_servers::services::postgres::url().unwrap());
     assert_advice(
         &["demo", "--database", &url],
         &[if cfg!(feature = "postgres-tls") { "sslrootcert" } else { "postgres-tls" }],

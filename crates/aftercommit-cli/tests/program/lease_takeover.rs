@@ -38,7 +38,7 @@ macro_rules! on {
 }
 
 #[cfg(feature = "postgres")]
-fn with_postgres(broker: xtask::Result<String>) -> ([String; 4], crate::database::Database) {
+fn with_postgres(broker: test_servers::Result<String>) -> ([String; 4], crate::database::Database) {
     let database = crate::database::Database::new();
     (["--broker".to_owned(), broker.unwrap(), "--database".to_owned(), database.url()], database)
 }
@@ -46,13 +46,13 @@ fn with_postgres(broker: xtask::Result<String>) -> ([String; 4], crate::database
 #[cfg(feature = "sqlqueue")]
 on!(sqlqueue, (Vec::<String>::new(), ()));
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
-on!(rabbitmq, super::with_postgres(xtask::services::rabbitmq::url()));
+on!(rabbitmq, super::with_postgres(test_servers::services::rabbitmq::url()));
 #[cfg(all(feature = "kafka", feature = "postgres"))]
-on!(kafka, super::with_postgres(xtask::services::kafka::url()));
+on!(kafka, super::with_postgres(test_servers::services::kafka::url()));
 #[cfg(all(feature = "pulsar", feature = "postgres"))]
-on!(pulsar, super::with_postgres(xtask::services::pulsar::url()));
+on!(pulsar, super::with_postgres(test_servers::services::pulsar::url()));
 #[cfg(all(feature = "rocketmq", feature = "postgres"))]
-on!(rocketmq, super::with_postgres(xtask::services::rocketmq::url()));
+on!(rocketmq, super::with_postgres(test_servers::services::rocketmq::url()));
 
 #[cfg(feature = "sqlqueue")]
 #[test]

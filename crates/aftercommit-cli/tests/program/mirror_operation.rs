@@ -326,18 +326,18 @@ mod brokers {
     #[cfg(feature = "kafka")]
     #[test]
     fn kafka() {
-        follow(&partitioned(&xtask::services::kafka::url().unwrap()));
+        follow(&partitioned(&test_servers::services::kafka::url().unwrap()));
     }
 
     #[cfg(feature = "pulsar")]
     #[test]
     fn pulsar() {
-        follow(&partitioned(&xtask::services::pulsar::url().unwrap()));
+        follow(&partitioned(&test_servers::services::pulsar::url().unwrap()));
     }
 
     #[cfg(feature = "rocketmq")]
     #[test]
     fn rocketmq() {
-        follow(&xtask::services::rocketmq::url().unwrap());
+        follow(&test_servers::services::rocketmq::url().unwrap());
     }
 }

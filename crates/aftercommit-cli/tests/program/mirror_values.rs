@@ -4,7 +4,7 @@ use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
 use crate::run::assert_prints;

@@ -9,7 +9,7 @@ mod transactions;
 mod values;
 mod zones;
 
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
 use crate::pauses::{Deployment, PROBING, RENAMES};
@@ -59,7 +59,7 @@ macro_rules! on_both_servers {
         mod $module {
             $(#[test]
             fn $name() {
-                crate::mysql::Database::new(xtask::services::mysql::Flavor::$flavor).run($body);
+                crate::mysql::Database::new(test_servers::services::mysql::Flavor::$flavor).run($body);
             })+
         }
     };

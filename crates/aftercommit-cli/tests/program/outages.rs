@@ -1,7 +1,7 @@
 //! `/readyz` of an idle relay and consumer follows servers that stop and start.
 
-use xtask::services::postgres::Shutdown;
-use xtask::services::{postgres, rabbitmq};
+use test_servers::services::postgres::Shutdown;
+use test_servers::services::{postgres, rabbitmq};
 
 use crate::run::Home;
 use crate::service::{Service, example, get, query, until};
@@ -56,7 +56,7 @@ fn readiness_follows_outages_on_rabbitmq() {
 #[cfg(feature = "kafka")]
 #[test]
 fn readiness_follows_outages_on_kafka() {
-    let node = xtask::services::kafka::Node::start(Default::default()).unwrap();
+    let node = test_servers::services::kafka::Node::start(Default::default()).unwrap();
     readiness_follows(
         &format!("kafka://{}", node.bootstrap()),
         || node.kill().unwrap(),
@@ -67,13 +67,13 @@ fn readiness_follows_outages_on_kafka() {
 #[cfg(feature = "pulsar")]
 #[test]
 fn readiness_follows_outages_on_pulsar() {
-    let node = xtask::services::pulsar::Node::start(Default::default()).unwrap();
+    let node = test_servers::services::pulsar::Node::start(Default::default()).unwrap();
     readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
 }
 
 #[cfg(feature = "rocketmq")]
 #[test]
 fn readiness_follows_outages_on_rocketmq() {
-    let node = xtask::services::rocketmq::Node::start(Default::default()).unwrap();
+    let node = test_servers::services::rocketmq::Node::start(Default::default()).unwrap();
     readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
 }

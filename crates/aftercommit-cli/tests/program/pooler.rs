@@ -7,7 +7,7 @@ use aftercommit::outbox::{Event, OutboxStore as _};
 use aftercommit::sql::{PgInbox, PgOutbox};
 use aftercommit::{Consumer, ConsumerError, Handled, Message, Running, Subscription, connect, handler_fn};
 use sqlx::PgConnection;
-use xtask::services::postgres::{Node, NodeOptions, Pooler};
+use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::run::Home;
 use crate::service::{Background, Service, until};

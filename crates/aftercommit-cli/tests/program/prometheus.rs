@@ -34,7 +34,7 @@ fn evaluate(address: &str, expression: &str) -> Vec<Value> {
 #[test]
 fn every_metric_of_the_rules_and_the_dashboard_is_scraped() {
     let ((home, database), kafka) =
-        (example_home(), xtask::services::kafka::Node::start(Default::default()).unwrap());
+        (example_home(), test_servers::services::kafka::Node::start(Default::default()).unwrap());
     let options = [
         "--broker",
         &format!("kafka://{}", kafka.bootstrap()),
@@ -47,7 +47,7 @@ fn every_metric_of_the_rules_and_the_dashboard_is_scraped() {
         Service::start(&home, &[&["consume", "--config", "stock.toml"], &options[..]].concat());
     consumer.until_logged("consuming from");
     let mut relay = Service::start(&home, &[&["relay"], &options[..]].concat());
-    let port = xtask::ports::reserve().unwrap();
+    let port = test_servers::ports::reserve().unwrap();
     let address = format!("127.0.0.1:{}", port.get());
     let _prometheus = start_prometheus(&home, &address, &[relay.address(), consumer.address()]);
     until("Prometheus", || get(&address, "/-/ready").0 == 200);

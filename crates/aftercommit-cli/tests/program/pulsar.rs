@@ -54,7 +54,7 @@ fn replay_reaches_only_the_original_consumer() {
 #[cfg(feature = "pulsar-oauth")]
 #[test]
 fn lab_authenticates_with_oauth() {
-    let issuer = xtask::services::pulsar::start_issuer(|| Some(node::token())).unwrap();
+    let issuer = test_servers::services::pulsar::start_issuer(|| Some(node::token())).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"client_id": "lab", "client_secret": "hunter2"}"#).unwrap();
     let (url, path) = (node::plain_url(), file.path().display());

@@ -57,10 +57,14 @@ fn counter_experiment_of_another_experiment_is_refused() {
     feature = "mysql"
 ))]
 mod servers {
-    use xtask::services::mysql::Flavor;
-    use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+    use test_servers::services::mysql::Flavor;
+    use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
-    fn only_the_dual_write_loses(broker: &str, url: xtask::Result<String>, database: xtask::Result<String>) {
+    fn only_the_dual_write_loses(
+        broker: &str,
+        url: test_servers::Result<String>,
+        database: test_servers::Result<String>,
+    ) {
         let (url, database) = (url.unwrap(), database.unwrap());
         let options = ["--broker", &url, "--database", &database];
         super::outbox_loses_nothing(broker, &options);

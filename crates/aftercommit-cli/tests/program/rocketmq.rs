@@ -1,7 +1,7 @@
 //! RocketMQ and PostgreSQL, on the shared server with its default settings.
 
 use aftercommit_conformance::proxy::Proxy;
-use xtask::services::rocketmq::{operator, url};
+use test_servers::services::rocketmq::{operator, url};
 
 use crate::frozen::proxy_to;
 use crate::run::Home;
@@ -73,7 +73,7 @@ fn missing_name_server_error_names_the_url_setting() {
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact() {
     // Private, because the config file fixes the names of the topics.
-    let node = xtask::services::rocketmq::Node::start(Default::default()).unwrap();
+    let node = test_servers::services::rocketmq::Node::start(Default::default()).unwrap();
     let database = crate::database::Database::new();
     crate::stock::stays_exact(&node.url(), &database.url(), 10_000);
 }

@@ -40,7 +40,7 @@ fn closing_server() -> String {
 #[cfg(feature = "rabbitmq")]
 #[test]
 fn refused_amqp_login_prints_no_password() {
-    let (home, url) = (Home::new(), xtask::services::rabbitmq::url().unwrap());
+    let (home, url) = (Home::new(), test_servers::services::rabbitmq::url().unwrap());
     let url = format!("amqp://unknown:{SECRET}@{}", url.rsplit_once('@').unwrap().1);
     for filter in [
         "trace",

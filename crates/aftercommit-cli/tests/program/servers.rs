@@ -1,6 +1,6 @@
 //! A virtual host and a database private to one test, so that leftovers are visible.
 
-use xtask::services::rabbitmq::operator;
+use test_servers::services::rabbitmq::operator;
 
 use crate::database::{Database, HELP};
 
@@ -16,7 +16,7 @@ impl Servers {
     }
 
     pub(crate) fn broker(&self) -> String {
-        let url = xtask::services::rabbitmq::url().unwrap();
+        let url = test_servers::services::rabbitmq::url().unwrap();
         let host = url.find("://").map_or(0, |at| at + 3);
         let end = url[host..].find('/').map_or(url.len(), |at| host + at);
         format!("{}/{}", &url[..end], self.database.name())

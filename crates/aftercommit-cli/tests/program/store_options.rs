@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use aftercommit::{Subscription, connect};
-use xtask::services::postgres::{Node, NodeOptions};
+use test_servers::services::postgres::{Node, NodeOptions};
 
 use crate::run::Home;
 use crate::service::{Background, until};
@@ -26,7 +26,7 @@ fn table_prefix_selects_the_tables_in_every_command() {
 
 #[test]
 fn inapplicable_option_or_invalid_value_is_a_usage_error() {
-    let (home, postgres) = (Home::new(), xtask::services::postgres::url().unwrap());
+    let (home, postgres) = (Home::new(), test_servers::services::postgres::url().unwrap());
     for (url, option, value) in [
         ("sqlite:shop.db", "--lock-timeout", "1s"),
         ("sqlite:shop.db", "--table-prefix", "a'b"),
@@ -61,7 +61,7 @@ fn relay_accepts_fsync_off_only_with_its_flag() {
 
 #[test]
 fn unsupported_channel_binding_is_reported_once() {
-    let url = format!("{}?channel_binding=require", xtask::services::postgres::url().unwrap());
+    let url = format!("{}?channel_binding=require", test_servers::services::postgres::url().unwrap());
     let output = Home::new().run(&["migrate", "--database", &url]).expect(3);
     assert_eq!(output.err.matches("no channel binding").count(), 1, "{}", output.err);
 }

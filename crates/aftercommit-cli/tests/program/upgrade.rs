@@ -8,8 +8,8 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use aftercommit::{Subscription, connect};
-use xtask::services::mysql::Flavor;
-use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
+use test_servers::services::mysql::Flavor;
+use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 
 use crate::database::Database;
 use crate::run::Home;

@@ -8,10 +8,10 @@ use aftercommit_core::{
     Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, SourceError, Subscription,
 };
 use aftercommit_kafka::{Config, connect};
+use test_servers::services::kafka::Operator;
 use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
-use xtask::services::kafka::Operator;
 
 use crate::support::{TIMEOUT, unique};
 

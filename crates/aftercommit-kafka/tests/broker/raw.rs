@@ -21,7 +21,7 @@ pub(crate) async fn produce(topic: &str, headers: &[Header<'_>], body: &[u8]) {
 }
 
 fn exchange(request: &[u8]) -> Vec<u8> {
-    let mut stream = TcpStream::connect(xtask::services::kafka::bootstrap().unwrap()).unwrap();
+    let mut stream = TcpStream::connect(test_servers::services::kafka::bootstrap().unwrap()).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(request).unwrap();
     let mut length = [0; 4];

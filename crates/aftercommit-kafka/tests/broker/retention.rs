@@ -55,7 +55,7 @@ async fn until_committed(subscription: &Subscription, offset: i64) {
 /// Publishes one record in each of a committed, an aborted and another committed transaction: six offsets.
 fn transact(topic: &str) {
     let mut settings = ClientConfig::new();
-    settings.set("bootstrap.servers", xtask::services::kafka::bootstrap().unwrap());
+    settings.set("bootstrap.servers", test_servers::services::kafka::bootstrap().unwrap());
     let producer: BaseProducer = settings.set("transactional.id", topic).create().unwrap();
     producer.init_transactions(TIMEOUT).unwrap();
     for body in ["committed", "aborted", "committed"] {

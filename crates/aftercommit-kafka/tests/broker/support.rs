@@ -10,10 +10,10 @@ use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::OwnedMessage;
 use rdkafka::{Offset, TopicPartitionList};
+use test_servers::services::kafka::Operator;
 pub(crate) use test_support::broker::{TIMEOUT, ack, only_finding, refused, send, take, take_one};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
-use xtask::services::kafka::Operator;
 
 /// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
 const SESSION: Duration = Duration::from_secs(20);
@@ -21,7 +21,7 @@ const SESSION: Duration = Duration::from_secs(20);
 const SETUP_HINT: &str = "The tests need Kafka: start it with `cargo xtask services up kafka`";
 
 pub(crate) fn config() -> Config {
-    let url = xtask::services::kafka::url().expect("AFTERCOMMIT_PORT_BASE");
+    let url = test_servers::services::kafka::url().expect("AFTERCOMMIT_PORT_BASE");
     let config = with_long_timeouts(Config::new(&url).expect("invalid shared server URL"));
     config.with_session_timeout(SESSION).expect("the session timeout should be valid")
 }
@@ -36,11 +36,11 @@ pub(crate) fn unique(label: &str) -> String {
 
 /// Runs a blocking operation with the operator.
 pub(crate) async fn operate<T: Send + 'static>(
-    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+    operation: impl FnOnce(&Operator) -> test_servers::Result<T> + Send + 'static,
 ) -> T {
     static OPERATOR: OnceLock<Operator> = OnceLock::new();
     spawn_blocking(move || {
-        let bootstrap = xtask::services::kafka::bootstrap().expect("AFTERCOMMIT_PORT_BASE");
+        let bootstrap = test_servers::services::kafka::bootstrap().expect("AFTERCOMMIT_PORT_BASE");
         operation(OPERATOR.get_or_init(|| Operator::at(&bootstrap, TIMEOUT).expect(SETUP_HINT)))
     })
     .await
@@ -100,7 +100,7 @@ pub(crate) async fn delete_topics(topics: Vec<String>) {
 
 /// The records of a partition from its beginning, as rdkafka returns them.
 pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<OwnedMessage> {
-    let bootstrap = xtask::services::kafka::bootstrap().unwrap();
+    let bootstrap = test_servers::services::kafka::bootstrap().unwrap();
     let topic = topic.to_owned();
     spawn_blocking(move || {
         let mut client = ClientConfig::new();

@@ -11,7 +11,7 @@ use crate::support::{
 
 /// Reads a topic's settings with rdkafka.
 async fn setting(topic: &str, name: &str) -> String {
-    let bootstrap = xtask::services::kafka::bootstrap().unwrap();
+    let bootstrap = test_servers::services::kafka::bootstrap().unwrap();
     let client: AdminClient<DefaultClientContext> =
         ClientConfig::new().set("bootstrap.servers", bootstrap).create().unwrap();
     let described =

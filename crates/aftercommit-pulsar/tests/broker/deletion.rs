@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, BrokerError, Destination, Message, Publisher, Signal};
 use aftercommit_pulsar::{Config, Pulsar};
+use test_servers::services::pulsar::{Operator, Start};
 use test_support::broker::{refused, send};
 use test_support::pulsar::server::{NODES, ProxiedRoute, route_config, with_long_timeouts};
 use tokio::net::{TcpListener, TcpStream};
-use xtask::services::pulsar::{Operator, Start};
 
 use crate::support::{SUBSCRIPTION, Topic, ack, numbers, take, until, until_down, until_up, with_timeout};
 
-type Deletion = fn(&Operator, &str) -> xtask::Result<()>;
+type Deletion = fn(&Operator, &str) -> test_servers::Result<()>;
 
-fn delete_subscription(operator: &Operator, topic: &str) -> xtask::Result<()> {
+fn delete_subscription(operator: &Operator, topic: &str) -> test_servers::Result<()> {
     operator.delete_subscription(topic, SUBSCRIPTION)
 }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Message, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::Config;
+use test_servers::services::pulsar::{Operator, Start};
 pub(crate) use test_support::broker::{only_finding, refused, send};
 use test_support::pulsar::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
-use xtask::services::pulsar::{Operator, Start};
 
 use crate::support::TIMEOUT;
 
@@ -18,7 +18,7 @@ const SETUP_HINT: &str = "The tests need Pulsar: start it with `cargo xtask serv
 const KEEPER: &str = "keeper";
 
 pub(crate) fn config() -> Config {
-    let url = xtask::services::pulsar::url().expect("AFTERCOMMIT_PORT_BASE");
+    let url = test_servers::services::pulsar::url().expect("AFTERCOMMIT_PORT_BASE");
     with_long_timeouts(Config::new(&url).expect("invalid shared server URL"))
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn publisher() -> Box<dyn Publisher> {
 
 /// A plain client of the library, standing in for other applications.
 pub(crate) async fn client() -> pulsar::Pulsar<pulsar::TokioExecutor> {
-    let url = xtask::services::pulsar::url().unwrap();
+    let url = test_servers::services::pulsar::url().unwrap();
     let url = url.split('?').next().unwrap();
     pulsar::Pulsar::builder(url, pulsar::TokioExecutor).build().await.expect(SETUP_HINT)
 }
@@ -43,9 +43,9 @@ pub(crate) fn unique(label: &str) -> String {
 
 /// Runs a blocking administrative operation.
 pub(crate) async fn operate<T: Send + 'static>(
-    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+    operation: impl FnOnce(&Operator) -> test_servers::Result<T> + Send + 'static,
 ) -> T {
-    let operator = xtask::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
+    let operator = test_servers::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
     let result = spawn_blocking(move || operation(&operator)).await.unwrap();
     result.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }

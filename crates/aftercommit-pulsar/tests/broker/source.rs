@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{Redelivery, SettleError, Settled};
 use aftercommit_pulsar::SubscriptionType;
-use xtask::services::pulsar::Start;
+use test_servers::services::pulsar::Start;
 
 use crate::support::{
     QUIET, SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, number, numbers, take, take_until_idle,

@@ -9,9 +9,9 @@ use aftercommit_core::{Broker as _, Delivery, SettleError, Settled, Signal, Sour
 use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
+use test_servers::services::pulsar::{Operator, Start};
 pub(crate) use test_support::broker::{TIMEOUT, take, take_one};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
-use xtask::services::pulsar::{Operator, Start};
 
 /// After this long without a message, no more are expected.
 pub(crate) const QUIET: Duration = Duration::from_millis(700);
@@ -55,7 +55,7 @@ impl Topic {
 
     pub(crate) async fn operate<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&Operator, &str) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Operator, &str) -> test_servers::Result<T> + Send + 'static,
     ) -> T {
         let name = self.name.clone();
         self.server.operate(move |operator| operation(operator, &name)).await.unwrap()
@@ -138,7 +138,7 @@ impl Topic {
     }
 }
 
-fn create(operator: &Operator, topic: &str, partitions: Option<u32>) -> xtask::Result<()> {
+fn create(operator: &Operator, topic: &str, partitions: Option<u32>) -> test_servers::Result<()> {
     operator.create_topic(topic, partitions)?;
     operator.create_subscription(topic, SUBSCRIPTION, Start::Earliest)
 }
@@ -149,7 +149,7 @@ pub(crate) async fn python(url: &str, token: &str, topic: &str, script: &str) {
 url, token, topic = sys.argv[1:]
 client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if token else None,
     logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))";
-    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let python = test_servers::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
     let script = format!("{CONNECT}\n{script}\nclient.close()");
     let mut command = tokio::process::Command::from(python);
     command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);

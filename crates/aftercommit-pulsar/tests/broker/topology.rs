@@ -3,7 +3,7 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Message, Severity, Subscription};
 use aftercommit_pulsar::SubscriptionType;
 use serde_json::{Value, json};
-use xtask::services::pulsar::Start;
+use test_servers::services::pulsar::Start;
 
 use crate::shared::{
     Topic, broker, clean_up, client, config, dead, only_finding, operate, retry, send, subscription, unique,

@@ -155,7 +155,7 @@ async fn copy_equals_its_original_and_reaches_no_other_queue() {
         &format!("permissions/%2f/{user}"),
         &json!({ "configure": "", "read": "", "write": ".*" }),
     );
-    let mut url = url::Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+    let mut url = url::Url::parse(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
     url.set_username(&user).and(url.set_password(Some("p"))).unwrap();
     let producer = Connection::connect(url.as_str(), ConnectionProperties::default()).await.unwrap();
     let mut headers = FieldTable::default();

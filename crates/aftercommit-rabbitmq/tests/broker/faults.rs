@@ -32,7 +32,7 @@ impl Proxied {
 
     async fn with(label: &str, configure: impl FnOnce(Config) -> Config) -> Self {
         let direct = Queue::new(label).await;
-        let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+        let mut url = Url::parse(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
         let upstream = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5672));
         let proxy = Proxy::start(upstream.parse::<SocketAddr>().expect("not an IP address")).unwrap();
         url.set_port(Some(proxy.addr().port())).unwrap();

@@ -1,10 +1,10 @@
 //! Administers the shared server. Each function panics on failure, except for cleanup.
 
 use serde_json::Value;
-use xtask::services::rabbitmq::Operator;
+use test_servers::services::rabbitmq::Operator;
 
 fn operator() -> Operator {
-    xtask::services::rabbitmq::operator().unwrap()
+    test_servers::services::rabbitmq::operator().unwrap()
 }
 
 pub(crate) fn major_version() -> u32 {

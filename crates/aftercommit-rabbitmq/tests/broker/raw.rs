@@ -34,7 +34,7 @@ pub(crate) struct RawPublisher {
 
 impl RawPublisher {
     pub(crate) fn connect() -> Self {
-        let url = url::Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+        let url = url::Url::parse(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
         let address = (url.host_str().unwrap().to_owned(), url.port().unwrap_or(5672));
         let stream =
             TcpStream::connect(address).expect("RabbitMQ: start it with `cargo xtask services up rabbitmq`");

@@ -42,7 +42,7 @@ async fn read_permission_on_the_source_is_sufficient() {
     let subscription = &queue.subscription;
     queue.broker.declare(subscription).await.unwrap();
     let user = Reader::of(&subscription.source);
-    let mut denied = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
+    let mut denied = Url::parse(&test_servers::services::rabbitmq::management_url().unwrap()).unwrap();
     denied.set_username(&user.0).and_then(|()| denied.set_password(Some("p"))).unwrap();
     for config in [plain_config(), config(), plain_config().with_management(denied.as_str()).unwrap()] {
         let broker = broker(config.with_credentials(&user.0, "p")).await;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use aftercommit_core::{Destination, Message, RetryPolicy, Signal, Subscription};
 use aftercommit_rabbitmq::Config;
 use serde_json::json;
+use test_servers::services::rabbitmq::Cluster;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, interval};
-use xtask::services::rabbitmq::Cluster;
 
 use crate::management;
 use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, recv_one, send, unique};

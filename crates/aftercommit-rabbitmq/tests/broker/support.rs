@@ -20,8 +20,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
 pub(crate) fn config() -> Config {
-    let management = xtask::services::rabbitmq::management_url().expect("AFTERCOMMIT_PORT_BASE");
-    Config::new(&xtask::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"))
+    let management = test_servers::services::rabbitmq::management_url().expect("AFTERCOMMIT_PORT_BASE");
+    Config::new(&test_servers::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"))
         .and_then(|config| config.with_management(&management))
         .map(long_timeouts)
         .expect("invalid shared server URLs")
@@ -29,7 +29,7 @@ pub(crate) fn config() -> Config {
 
 /// Without the management API, so policies are invisible.
 pub(crate) fn plain_config() -> Config {
-    long_timeouts(Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap())
+    long_timeouts(Config::new(&test_servers::services::rabbitmq::url().unwrap()).unwrap())
 }
 
 /// Timeouts that suit a busy machine, but short enough that one stuck connection does not time out the test.

@@ -112,7 +112,7 @@ async fn missing_binding_is_refused_with_the_command_that_fixes_it() {
 
 #[tokio::test]
 async fn check_without_the_management_api_reports_unchecked_settings() {
-    let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+    let config = Config::new(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
     let broker = broker(support::long_timeouts(config)).await;
     let subscription = Subscription::new("tester", unique("unseen")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
@@ -128,9 +128,9 @@ async fn check_without_the_management_api_reports_unchecked_settings() {
 
 #[tokio::test]
 async fn unavailable_management_api_is_only_a_warning() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let unreachable = format!("http://guest:guest@127.0.0.1:{}", unused.get());
-    let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+    let config = Config::new(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
     let broker = broker(support::long_timeouts(config).with_management(&unreachable).unwrap()).await;
     let subscription = Subscription::new("tester", unique("unasked")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());

@@ -126,7 +126,7 @@ async fn unfiltered_lapin_disconnects_on_a_non_utf8_message_id() {
     tokio::task::spawn_blocking(move || RawPublisher::connect().publish("", &message).unwrap())
         .await
         .unwrap();
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     let connection = lapin::Connection::connect(&url, lapin::ConnectionProperties::default()).await.unwrap();
     let channel = connection.create_channel().await.unwrap();
     let options = lapin::options::BasicConsumeOptions::default();

@@ -7,7 +7,7 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Backlog, BrokerError, Destination, Message, Outgoing};
 use aftercommit_rocketmq::Config;
 use serde_json::json;
-use xtask::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
+use test_servers::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
 
 use crate::support::{
     TIMEOUT, body, consume, declared, mqadmin, node, publish, recv_one, send, shared_url, until,

@@ -2,7 +2,7 @@
 
 use aftercommit_core::{Message, Order};
 use serde_json::json;
-use xtask::services::rocketmq::NodeOptions;
+use test_servers::services::rocketmq::NodeOptions;
 
 use crate::support::{
     TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Message, envelope};
+use test_servers::services::rocketmq::NodeOptions;
 use test_support::rocketmq::classic::{Record, send_batch};
-use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{body, consume, declared, node, publish, recv_one, send, shared_url};
 

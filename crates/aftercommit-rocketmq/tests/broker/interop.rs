@@ -7,9 +7,9 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_core::{Destination, Message, Subscription, envelope};
 use aftercommit_rocketmq::Config;
 use aftercommit_rocketmq::internal::{Client, proto};
+use test_servers::services::rocketmq::java_client;
 use tokio::process::Command;
 use tokio::time::timeout;
-use xtask::services::rocketmq::java_client;
 
 use crate::support::{TIMEOUT, body, consume, declared, mqadmin, publish, send, shared_url};
 

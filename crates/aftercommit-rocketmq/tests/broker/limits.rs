@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Message, Redelivered, chain};
+use test_servers::services::rocketmq::NodeOptions;
 use test_support::losses::HeldRecorder;
-use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{
     TIMEOUT, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url, until,

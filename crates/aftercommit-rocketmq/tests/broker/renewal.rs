@@ -2,7 +2,7 @@
 
 use aftercommit_core::{Message, Settled};
 use serde_json::json;
-use xtask::services::rocketmq::NodeOptions;
+use test_servers::services::rocketmq::NodeOptions;
 
 use crate::support::{ack, body, declared, node, recv_many, recv_one, send, shared_url};
 

@@ -8,9 +8,9 @@ use aftercommit_core::{
     Broker, Delivery, Destination, Message, Outgoing, PublishError, Receipt, Settled, Source, Subscription,
 };
 use aftercommit_rocketmq::Config;
+use test_servers::services::rocketmq::{self, Node, NodeOptions};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
-use xtask::services::rocketmq::{self, Node, NodeOptions};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use aftercommit_core::{Backlog, BrokerError, Destination, Message, Order, PublishError};
+use test_servers::services::rocketmq::NodeOptions;
 use test_support::rocketmq::classic::send_batch;
 use tokio::time::timeout;
-use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{
     TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, publish, recv_one, send, shared_url,

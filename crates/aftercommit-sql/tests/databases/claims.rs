@@ -92,7 +92,8 @@ fn only_a_consumers_claim_waits_briefly_on_the_model() {
 
 #[tokio::test]
 async fn only_a_consumers_claim_waits_briefly_on_postgres() {
-    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox =
+        sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
     // The protocol for a transaction pooler.
     let (server, options) =
         (sandbox.server().extra_float_digits(None), sandbox.options().named_statements(false));

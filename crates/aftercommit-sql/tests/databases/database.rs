@@ -162,17 +162,18 @@ pub(crate) struct Database<S: Store> {
 
 impl Database<PgInbox> {
     pub(crate) async fn postgres() -> Self {
-        Self::open(postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await
+        Self::open(postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap())
+            .await
     }
 }
 
 impl Database<MySqlInbox> {
     pub(crate) async fn mysql() -> Self {
-        Self::open(mysql::Sandbox::new(&xtask::services::mysql::url().unwrap()).await.unwrap()).await
+        Self::open(mysql::Sandbox::new(&test_servers::services::mysql::url().unwrap()).await.unwrap()).await
     }
 
     pub(crate) async fn mariadb() -> Self {
-        Self::open(mysql::Sandbox::new(&xtask::services::mariadb::url().unwrap()).await.unwrap()).await
+        Self::open(mysql::Sandbox::new(&test_servers::services::mariadb::url().unwrap()).await.unwrap()).await
     }
 }
 

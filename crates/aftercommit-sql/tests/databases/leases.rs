@@ -126,7 +126,7 @@ async fn acquisition_that_waits_for_a_completion_returns_done_on_postgres() {
 
 #[tokio::test]
 async fn lease_expiry_ignores_time_zone_and_isolation_level_on_postgres() {
-    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap())
+    let sandbox = sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap())
         .await
         .unwrap()
         .serializable();

@@ -10,7 +10,7 @@ macro_rules! on_both_servers {
         mod $module {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $test() {
-                let sandbox = $crate::sandbox::mysql::Sandbox::new(&xtask::services::$module::url().unwrap()).await.unwrap();
+                let sandbox = $crate::sandbox::mysql::Sandbox::new(&test_servers::services::$module::url().unwrap()).await.unwrap();
                 super::$test(&sandbox).await;
                 aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
             })+

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use aftercommit_core::chain;
 use aftercommit_sql::{MySqlInbox, mysql_server};
-use xtask::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 #[test]
 fn cleartext_login_requires_tls() {

@@ -29,7 +29,7 @@ use crate::database::billing;
 use crate::sandbox::postgres::{Sandbox, claimed};
 
 async fn shared_sandbox() -> Sandbox {
-    Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap()
+    Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap()
 }
 
 /// A store over migrated tables.

@@ -23,7 +23,7 @@ async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connecti
 
 #[tokio::test]
 async fn postgres_outbox_opens_without_an_inbox() {
-    let url = xtask::services::postgres::url().unwrap();
+    let url = test_servers::services::postgres::url().unwrap();
     let sandbox = Sandbox::new(&url).await.unwrap();
     let options = sandbox.options().table_prefix("shop_").unwrap();
     let outbox = PgOutbox::connect_with(&url, options.clone()).await.unwrap();

@@ -6,7 +6,7 @@ use aftercommit_core::{Fault, MessageId};
 use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
 use aftercommit_sql::MySqlInboxOptions;
-use xtask::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 use crate::database::{HOUR, billing};
 use crate::harness::eventually;

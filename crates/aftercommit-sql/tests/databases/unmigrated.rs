@@ -21,7 +21,8 @@ async fn roll_back_twice<S: InboxStore>(sandbox: impl StoreSandbox<S>) {
 
 #[tokio::test]
 async fn postgres_begins_and_rolls_back_without_tables() {
-    roll_back_twice(postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await;
+    roll_back_twice(postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap())
+        .await;
 }
 
 #[tokio::test]

@@ -120,7 +120,8 @@ async fn remove(sandbox: sandbox::postgres::Sandbox, limited: PgInbox) {
 
 #[tokio::test]
 async fn postgres_table_is_unknown_until_it_is_granted() {
-    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox =
+        sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
     let [owner, limited] = postgres_stores(&sandbox).await;
     each_table_is_unknown_until_it_is_granted(&owner, &limited, sandbox.schema()).await;
     remove(sandbox, limited).await;
@@ -128,7 +129,8 @@ async fn postgres_table_is_unknown_until_it_is_granted() {
 
 #[tokio::test]
 async fn postgres_rows_behind_row_level_security_are_unknown() {
-    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox =
+        sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
     let [owner, limited] = postgres_stores(&sandbox).await;
     fill(&owner).await;
     owner.execute("GRANT ALL ON ALL TABLES IN SCHEMA {s} TO {s}; ALTER TABLE {s}.inbox_failures ENABLE ROW LEVEL SECURITY").await;
@@ -161,10 +163,10 @@ async fn on_mysql(url: &str) {
 
 #[tokio::test]
 async fn mysql_table_is_unknown_until_it_is_granted() {
-    on_mysql(&xtask::services::mysql::url().unwrap()).await;
+    on_mysql(&test_servers::services::mysql::url().unwrap()).await;
 }
 
 #[tokio::test]
 async fn mariadb_table_is_unknown_until_it_is_granted() {
-    on_mysql(&xtask::services::mariadb::url().unwrap()).await;
+    on_mysql(&test_servers::services::mariadb::url().unwrap()).await;
 }

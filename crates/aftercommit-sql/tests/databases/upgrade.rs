@@ -65,7 +65,7 @@ async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handl
 }
 
 pub(crate) async fn postgres_sample() -> (postgres::Sandbox, PgInbox) {
-    let sandbox = postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox = postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
     let dump = include_str!("../compat/e5521bf/postgres.sql").replace("public.", "{s}.");
     sandbox.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
     let store = sandbox.store(4).await.unwrap();

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use aftercommit_inbox::{Consumer, handler_fn};
 use futures_util::future::try_join_all;
+use test_servers::services::kafka::{Member, Operator};
 use tokio::task::block_in_place;
-use xtask::services::kafka::{Member, Operator};
 
 use crate::app::{self, DEFAULT_POOL_LANES};
 use crate::error::{Error, Result};

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{Message, Outgoing};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sqlx::AssertSqlSafe;
+use test_servers::services::kafka::Operator;
 use tokio::task::block_in_place;
-use xtask::services::kafka::Operator;
 
 use crate::child::{ChildConsumer, Work};
 use crate::error::{Error, Result};

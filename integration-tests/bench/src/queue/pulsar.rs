@@ -3,9 +3,9 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use pulsar::consumer::Message;
 use pulsar::{Consumer, Producer, ProducerOptions, Pulsar, SubType, TokioExecutor};
+use test_servers::services::pulsar::{Operator, Start};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
-use xtask::services::pulsar::{Operator, Start};
 
 use super::{AckStats, Queue};
 use crate::error::{Error, Result};

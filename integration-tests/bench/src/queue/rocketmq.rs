@@ -8,9 +8,9 @@ use aftercommit_rocketmq::{Config, RocketMq};
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use test_servers::services::rocketmq::{Depth, operator};
 use tokio::sync::OnceCell;
 use tokio::task::block_in_place;
-use xtask::services::rocketmq::{Depth, operator};
 
 use super::{AckStats, Queue};
 use crate::app::subscription;

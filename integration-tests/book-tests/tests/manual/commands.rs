@@ -26,20 +26,12 @@ fn commands(page: &Page) -> Vec<&str> {
 
 /// Folders of the workspace's packages by name.
 fn packages() -> BTreeMap<String, String> {
-    let crates = fs::read_dir(root().join("crates")).unwrap();
-    let crates = crates.map(|entry| format!("crates/{}", entry.unwrap().file_name().into_string().unwrap()));
-    let folders = crates.chain(
-        [
-            "examples",
-            "integration-tests",
-            "manual-tests",
-            "model-store",
-            "simulation",
-            "test-support",
-            "xtask",
-        ]
-        .map(str::to_owned),
-    );
+    let members = |parent: &'static str| {
+        let entries = fs::read_dir(root().join(parent)).unwrap();
+        entries.map(move |entry| format!("{parent}/{}", entry.unwrap().file_name().display()))
+    };
+    let folders = ["crates", "integration-tests"].into_iter().flat_map(members);
+    let folders = folders.chain(["examples", "xtask"].map(str::to_owned));
     let named = folders.filter_map(|folder| {
         let manifest = manifest(&folder)?;
         let name = manifest.lines().find_map(|line| line.strip_prefix("name = "))?;

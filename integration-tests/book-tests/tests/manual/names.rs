@@ -44,17 +44,7 @@ pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
 
 /// The number of cited files of the repository, and those that do not exist. Patterns are not checked.
 pub(crate) fn source_files(pages: &[Page]) -> (usize, Vec<&str>) {
-    let folders = [
-        "crates",
-        "docker",
-        "examples",
-        "integration-tests",
-        "manual-tests",
-        "model-store",
-        "simulation",
-        "test-support",
-        "xtask",
-    ];
+    let folders = ["crates", "docker", "examples", "integration-tests", "xtask"];
     let files: Vec<_> = folders.iter().flat_map(|folder| files(&root().join(folder))).collect();
     let mut cited: Vec<_> = pages.iter().flat_map(Page::spans).collect();
     let is_rooted = |span: &str| span.split_once('/').is_some_and(|(folder, _)| folders.contains(&folder));

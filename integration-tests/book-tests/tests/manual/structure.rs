@@ -48,9 +48,12 @@ fn path_to_production_has_at_most_6000_words() {
 fn released_page_names_lead_to_their_pages() {
     let released = "adding-a-broker benchmarks console getting-started guarantees kafka production pulsar \
                     rabbitmq rocketmq sqlqueue";
+    let index = Page::read("docs/index.md");
+    let book = std::fs::read_to_string(root().join("book.toml")).unwrap();
     for name in released.split(' ') {
-        let page = Page::read(&format!("docs/{name}.md"));
-        assert!(links::targets(&page).any(|link| link.ends_with(&format!("/{name}.md"))), "{}", page.path);
+        let page = links::targets(&index).find(|link| link.ends_with(&format!("/{name}.md"))).unwrap();
+        let redirect = format!("\"/{name}.html\" = \"{}\"", page.replace(".md", ".html"));
+        assert!(book.contains(&redirect), "book.toml lacks {redirect}");
     }
 }
 
@@ -58,7 +61,10 @@ fn released_page_names_lead_to_their_pages() {
 fn pages_that_the_code_names_exist() {
     let chapters = Vec::from_iter(chapters().map(|page| page.path));
     let mut found = 0;
-    for file in ["crates", "docker", "examples", "xtask"].iter().flat_map(|it| files(&root().join(it))) {
+    for file in ["crates", "docker", "examples", "integration-tests/bench", "xtask"]
+        .iter()
+        .flat_map(|it| files(&root().join(it)))
+    {
         let text = String::from_utf8_lossy(&std::fs::read(&file).unwrap()).into_owned();
         let is_path = |c: char| c.is_ascii_lowercase() || "/-.".contains(c);
         let paths =

@@ -11,9 +11,9 @@ use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
+use test_servers::services::Service as _;
+use test_servers::services::mysql::Flavor;
 use tokio::sync::Mutex;
-use xtask::services::Service as _;
-use xtask::services::mysql::Flavor;
 
 use super::failures;
 

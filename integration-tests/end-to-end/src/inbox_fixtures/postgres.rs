@@ -40,7 +40,7 @@ impl InboxFixture for PostgresInboxFixture {
 }
 
 async fn open(uses_sea_orm: bool) -> Result<Arc<dyn InboxSandbox<PgInbox>>, BoxError> {
-    let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
+    let server = PgConnectOptions::from_str(&test_servers::services::postgres::url()?)
         .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
     let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
     let address = format!("{}:{}", server.get_host(), server.get_port());

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_integration_tests::{cpu, database, foreign, metrics, node, products, unique_suffix, until};
+use aftercommit_end_to_end::{cpu, database, foreign, metrics, node, products, unique_suffix, until};
 use clap::{CommandFactory as _, Parser};
 
 use driver::Job;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use test_servers::services::postgres::Shutdown::Immediate;
 use tokio::time::{Instant, sleep};
-use xtask::services::postgres::Shutdown::Immediate;
 
 use crate::database::Database;
 use crate::driver::broker::{Product, assignor};

@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit::Service;
 use aftercommit::admin::{Admin, Operation, Operator, Rebuild, RebuildError};
 use aftercommit_core::{ConsumerName, Destination, EventType, Failure, History, Message, Subscription};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Consumer, Lease, LeaseRouter, Router};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{PgInbox, PgOutbox};
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ impl Shop {
     async fn new(product: Product, is_ordered: bool) -> Self {
         logs::capture();
         let topic = format!("changes-{}", unique_suffix());
-        let database = Database::create(&xtask::services::postgres::url().unwrap(), "changes").await;
+        let database = Database::create(&test_servers::services::postgres::url().unwrap(), "changes").await;
         Self { product, url: product.url(&topic), topic, database, is_ordered }
     }
 
@@ -252,8 +252,8 @@ async fn rebuild_is_refused_for_a_lease_handler_and_a_topic_without_its_first_me
         Ok(())
     }
     let shop = Shop::new(Product::Kafka, false).await;
-    let bootstrap = xtask::services::kafka::bootstrap().unwrap();
-    let kafka = xtask::services::kafka::Operator::at(&bootstrap, Duration::from_mins(1)).unwrap();
+    let bootstrap = test_servers::services::kafka::bootstrap().unwrap();
+    let kafka = test_servers::services::kafka::Operator::at(&bootstrap, Duration::from_mins(1)).unwrap();
     kafka.create_topic(&shop.topic, 1, &[]).unwrap();
     let instance = shop.start(shop.orders("totals")).await;
     shop.publish(0..10).await;

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, RetryPolicy, Subscription};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::products;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::products;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use futures_util::{StreamExt, stream};
 use sqlx::PgConnection;
@@ -47,21 +47,21 @@ trait Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rabbitmq_loses_nothing() {
-    loses_nothing(&block_in_place(xtask::services::rabbitmq::Cluster::start).unwrap()).await;
+    loses_nothing(&block_in_place(test_servers::services::rabbitmq::Cluster::start).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_loses_nothing() {
-    loses_nothing(&block_in_place(xtask::services::kafka::Cluster::start).unwrap()).await;
+    loses_nothing(&block_in_place(test_servers::services::kafka::Cluster::start).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rabbitmq_fails_over_to_the_next_host() {
-    let cluster = block_in_place(xtask::services::rabbitmq::Cluster::start).unwrap();
-    let address = |node: &xtask::services::rabbitmq::Node| format!("127.0.0.1:{}", node.amqp_port());
+    let cluster = block_in_place(test_servers::services::rabbitmq::Cluster::start).unwrap();
+    let address = |node: &test_servers::services::rabbitmq::Node| format!("127.0.0.1:{}", node.amqp_port());
     let hosts = cluster.nodes().each_ref().map(address);
     let broker = products::connect(&cluster.url().replace(&hosts[0], &hosts.join(","))).await.unwrap();
-    let database = Database::create(&xtask::services::postgres::url().unwrap(), "failover").await;
+    let database = Database::create(&test_servers::services::postgres::url().unwrap(), "failover").await;
     let subscription =
         Subscription::new("billing", SOURCE).unwrap().with_retry(RetryPolicy::new([RETRY_DELAY; 3]).unwrap());
     broker.declare(&subscription).await.unwrap();
@@ -90,7 +90,7 @@ async fn rabbitmq_fails_over_to_the_next_host() {
 }
 
 async fn loses_nothing(cluster: &impl Cluster) {
-    let database = Database::create(&xtask::services::postgres::url().unwrap(), "cluster").await;
+    let database = Database::create(&test_servers::services::postgres::url().unwrap(), "cluster").await;
     let retry = RetryPolicy::new([RETRY_DELAY; 3]).unwrap();
     let subscription = Subscription::new("billing", SOURCE).unwrap().with_retry(retry);
     block_in_place(|| cluster.create_source());

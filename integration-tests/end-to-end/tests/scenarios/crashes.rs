@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use aftercommit_conformance::faults::{Fault, Point, Script, Seam, Side};
 use aftercommit_core::FailureStorage;
-use aftercommit_integration_tests::crash_harness::RunEnd;
+use aftercommit_end_to_end::crash_harness::RunEnd;
 
 use fixture::Fixture;
 

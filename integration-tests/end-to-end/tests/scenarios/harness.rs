@@ -1,7 +1,7 @@
 //! `TestService` on the database servers, with the runtime, the pools and the cleanup of `#[sqlx::test]`.
 
 #[macro_use]
-#[path = "../../../crates/aftercommit/tests/service/harness/cases.rs"]
+#[path = "../../../../crates/aftercommit/tests/service/harness/cases.rs"]
 mod cases;
 
 macro_rules! on_server {
@@ -21,7 +21,7 @@ macro_rules! on_server {
                 let parent = PoolOptions::<$driver>::new()
                     .max_connections(5)
                     .after_release(|_, _| Box::pin(async { Ok(false) }))
-                    .connect_lazy(&xtask::services::$server::url()?)?;
+                    .connect_lazy(&test_servers::services::$server::url()?)?;
                 let mut taken = Vec::new();
                 for _ in free..5 {
                     taken.push(parent.acquire().await?);

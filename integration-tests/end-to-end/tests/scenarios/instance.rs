@@ -1,7 +1,7 @@
 //! A running service.
 
 use aftercommit::{Service, ServiceError, ServiceHandle};
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_sql::PgInbox;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -6,9 +6,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::process::Command;
 
 use server::Server;
@@ -61,7 +61,7 @@ async fn killed(seam: &str) -> StateAfterKill {
     let server = Server::get().await;
     let amqp = server.amqp_url();
     let queue = Queue::on(&amqp, &name, &name).await;
-    let postgres = xtask::services::postgres::url().unwrap();
+    let postgres = test_servers::services::postgres::url().unwrap();
     let database = Database::create(&postgres, "killed").await;
     let ids: Vec<String> = (0..MESSAGES).map(|number| format!("evt-{number:02}")).collect();
     // Here every settlement must match an effect, so the poison message is published only for the second run.

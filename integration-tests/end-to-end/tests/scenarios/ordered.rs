@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use aftercommit::{ConnectError, connect, product_of};
 use aftercommit_core::{Broker, Destination, Message, Order, Severity, Source, Subscription};
-use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use futures_util::future::{join_all, select_all};
 use test_support::broker::{ack, send};
 use tokio::time::timeout;
 
 /// The shared RabbitMQ's URL with its management API.
 pub(crate) fn managed_rabbitmq_url() -> String {
-    let api = xtask::services::rabbitmq::management_url().unwrap();
+    let api = test_servers::services::rabbitmq::management_url().unwrap();
     let api = String::from_iter(url::form_urlencoded::byte_serialize(api.as_bytes()));
     format!("{}?management={api}", Product::RabbitMq.url(""))
 }
@@ -167,7 +167,8 @@ async fn replay_window_follows_the_topics_retention() {
         connect(url).await.unwrap().replay_window(&subscriptions(url, topic)[0]).await.unwrap()
     };
     let (url, hour) = (Product::Kafka.url(""), Duration::from_hours(1));
-    let kafka = xtask::services::kafka::Operator::at(url.trim_start_matches("kafka://"), TIMEOUT).unwrap();
+    let kafka =
+        test_servers::services::kafka::Operator::at(url.trim_start_matches("kafka://"), TIMEOUT).unwrap();
     for (policy, retention, expected) in [
         ("delete", "7200000", Some(4 * hour)),
         ("compact,delete", "7200000", None),
@@ -180,7 +181,7 @@ async fn replay_window_follows_the_topics_retention() {
         assert_eq!(window(&url, &topic).await, expected, "{settings:?}");
         kafka.delete_topic(&topic).unwrap();
     }
-    let pulsar = xtask::services::pulsar::operator().unwrap();
+    let pulsar = test_servers::services::pulsar::operator().unwrap();
     for (minutes, expected) in [(60, Some(hour)), (-1, None)] {
         let topic = format!("kept-{}", unique_suffix());
         let policy = serde_json::json!({"retentionTimeInMinutes": minutes, "retentionSizeInMB": -1});

@@ -8,14 +8,14 @@ mod warehouse;
 
 use std::time::Duration;
 
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::foreign::Script;
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::node::{self, Private};
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_inbox::{Consumer, Health, metric};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::foreign::Script;
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::node::{self, Private};
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
-use xtask::services::rabbitmq::Node;
+use test_servers::services::rabbitmq::Node;
 
 use manifest::Manifest;
 

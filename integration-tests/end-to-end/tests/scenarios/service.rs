@@ -2,10 +2,10 @@
 
 use aftercommit::{Service, ServiceError, ServiceHandle};
 use aftercommit_core::{EventType, Failure, Subscription};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Router;
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::PgInbox;
 use futures_util::future::join_all;
@@ -111,7 +111,7 @@ impl Shop {
     }
 }
 
-type Control<'a> = &'a dyn Fn() -> xtask::Result<()>;
+type Control<'a> = &'a dyn Fn() -> test_servers::Result<()>;
 
 /// Starts the broker while three clients keep trying to start, so that they meet each stage of its startup.
 async fn start_broker(url: &str, start: Control<'_>) {
@@ -162,8 +162,8 @@ async fn run(url: &str, kill: Control<'_>, start: Control<'_>) {
 }
 
 mod events_are_applied_once_in_order_through_a_deploy_and_outages {
-    use aftercommit_integration_tests::products::Product;
-    use aftercommit_integration_tests::unique_suffix;
+    use aftercommit_end_to_end::products::Product;
+    use aftercommit_end_to_end::unique_suffix;
 
     use super::{node, run};
 

@@ -1,7 +1,7 @@
 //! A short `cargo xtask soak` on Kafka: each fault a few times, with committed offsets monitored. Needs PostgreSQL,
 //! Kafka and Python's `confluent_kafka` installed.
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 
 #[tokio::test]
 async fn messages_are_applied_once_in_order_before_their_offsets_commit() {

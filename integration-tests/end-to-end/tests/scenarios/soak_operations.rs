@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 use tokio::sync::Semaphore;
 
 /// Each test has a broker, a database server and several instances, and needs most of a core. With more tests than cores, the

@@ -1,6 +1,6 @@
 //! A short `cargo xtask soak`: each fault a few times. Needs PostgreSQL, Pulsar and `pulsar-client` installed.
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 
 #[tokio::test]
 async fn messages_are_applied_once_in_order_and_the_backlog_empties() {

@@ -1,6 +1,6 @@
 //! A short `cargo xtask soak` on RabbitMQ: each fault a few times. Needs PostgreSQL and RabbitMQ installed.
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 
 #[tokio::test]
 async fn messages_are_applied_once_or_dead_lettered_despite_faults() {

@@ -1,6 +1,6 @@
 //! A short `cargo xtask soak`: consumer kills, a broker kill and a 60 s outage. Needs PostgreSQL and RocketMQ installed.
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 
 #[tokio::test]
 async fn twenty_thousand_messages_are_each_applied_once_or_dead_lettered() {

@@ -1,6 +1,6 @@
 //! A short `cargo xtask soak --services` on Kafka: each fault at least once. Needs PostgreSQL and Kafka installed.
 
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::soak_process::run;
 
 #[tokio::test]
 async fn each_order_has_one_decision_in_sequence_and_one_answer() {

@@ -13,8 +13,8 @@ use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use opentelemetry::trace::{SpanKind, Status};
 use sqlx::SqliteConnection;
 use tempfile::TempDir;
+use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 use tracing::Instrument as _;
-use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
 
 use self::collector::{Collector, attribute};
 

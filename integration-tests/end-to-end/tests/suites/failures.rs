@@ -10,7 +10,7 @@ mod operator;
 use std::time::Duration;
 
 use aftercommit_conformance::trial::{Absent, Trial};
-use aftercommit_integration_tests::products::{ALL, Product};
+use aftercommit_end_to_end::products::{ALL, Product};
 
 use crate::support::{TestResult, trial};
 

@@ -13,12 +13,12 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
     BoxError, Delivery, Failure, FailureClass, HeaderValue, Message, RetryPolicy, Subscription,
 };
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
@@ -51,7 +51,7 @@ async fn manual_replay(product: Product) -> Result<(), BoxError> {
         subscription = subscription.with_binding(format!("{name}.events"), "order.*");
     }
     broker.declare(&subscription).await?;
-    let database = Database::create(&xtask::services::postgres::url()?, "replay").await;
+    let database = Database::create(&test_servers::services::postgres::url()?, "replay").await;
     let is_fixed = Arc::new(AtomicBool::new(false));
     let consumer = Consumer::new(database.inbox(), Billing { is_fixed: Arc::clone(&is_fixed) });
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await?;

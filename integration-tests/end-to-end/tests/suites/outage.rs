@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use aftercommit_conformance::trial::Trial;
-use aftercommit_integration_tests::products::{ALL, Product};
-use aftercommit_integration_tests::soak_process::run;
+use aftercommit_end_to_end::products::{ALL, Product};
+use aftercommit_end_to_end::soak_process::run;
 
 use crate::support::{TestResult, trial};
 

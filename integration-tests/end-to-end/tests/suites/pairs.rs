@@ -5,10 +5,10 @@ use std::sync::Arc;
 use aftercommit_conformance::broker::{Ability, BrokerFixture};
 use aftercommit_conformance::inbox::InboxFixture;
 use aftercommit_conformance::trial::{Absent, Trial};
-use aftercommit_integration_tests::inbox_fixtures::{
+use aftercommit_end_to_end::inbox_fixtures::{
     FLAVORS, MySqlInboxFixture, PostgresInboxFixture, SqliteInboxFixture,
 };
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_pulsar::SubscriptionType;
 use aftercommit_rabbitmq::QueueType;
 use test_support::suites::{self, AnyInboxFixture, AnyOutboxFixture, AnyStore};

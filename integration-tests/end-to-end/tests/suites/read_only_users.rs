@@ -10,19 +10,19 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{
     BoxError, Broker, BrokerError, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription,
 };
+use aftercommit_end_to_end::inbox_fixtures::PostgresInboxFixture;
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::products::connect;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_integration_tests::inbox_fixtures::PostgresInboxFixture;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::products::connect;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use serde_json::json;
 use sqlx::postgres::PgConnection;
+use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 use tokio::task::block_in_place;
-use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::support::{DEADLINE, trial};
 
@@ -90,7 +90,7 @@ async fn publish(broker: &dyn Broker, to: &Destination, ids: &[&'static str]) ->
     Ok(())
 }
 
-fn kafka_with_a_reader() -> xtask::Result<Node> {
+fn kafka_with_a_reader() -> test_servers::Result<Node> {
     let node = Node::start(NodeOptions {
         extra_config: "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
             super.users=User:ANONYMOUS;User:admin\n",

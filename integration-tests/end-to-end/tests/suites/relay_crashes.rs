@@ -10,14 +10,14 @@ use std::time::Duration;
 use aftercommit_conformance::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{BoxError, Broker, Destination, Message, Subscription};
+use aftercommit_end_to_end::cpu::cpu_time;
+use aftercommit_end_to_end::crash_process::{BATCH, LEASE, relay};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, Running, handler_fn, metric};
-use aftercommit_integration_tests::cpu::cpu_time;
-use aftercommit_integration_tests::crash_process::{BATCH, LEASE, relay};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_outbox::Event;
 use rustix::process::{Pid, Signal, WaitIdOptions, kill_process, waitid};
 use sqlx::postgres::PgConnection;
@@ -166,7 +166,7 @@ impl Fixture {
             .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
         let subscription = Subscription::new(&name, &name)?;
         broker.declare(&subscription).await?;
-        let database = Database::create(&xtask::services::postgres::url()?, "relay_crash").await;
+        let database = Database::create(&test_servers::services::postgres::url()?, "relay_crash").await;
         Ok(Self { product, name, broker, subscription, database })
     }
 

@@ -9,12 +9,12 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, Message, RetryPolicy, Subscription, envelope};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::test_consumer::{self, Step, TestHandler, outcomes, settlements};
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::Running;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::test_consumer::{self, Step, TestHandler, outcomes, settlements};
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use tokio::sync::Semaphore;
 
 use crate::support::{DEADLINE, TestResult, trial};

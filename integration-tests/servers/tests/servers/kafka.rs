@@ -8,7 +8,7 @@ mod operator;
 
 use std::time::Duration;
 
-use xtask::services::kafka::{Node, Operator};
+use test_servers::services::kafka::{Node, Operator};
 
 /// The timeout for each wait and request.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use xtask::services::{PrivateNode, Server};
+use test_servers::services::{PrivateNode, Server};
 
 const CHILD: &str = "XTASK_TEST_TO_BE_KILLED";
 
@@ -35,7 +35,7 @@ pub(crate) fn check_drop(node: PrivateNode<impl Server>, port: u16) {
 pub(crate) fn check_freeze(
     node: &PrivateNode<impl Server>,
     address: &str,
-    request: impl FnOnce() -> xtask::Result<()>,
+    request: impl FnOnce() -> test_servers::Result<()>,
     resumed: impl FnOnce(),
 ) {
     node.freeze().unwrap();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use xtask::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 use crate::lifetime::check_drop;
 

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use xtask::services::{postgres, rabbitmq};
+use test_servers::services::{postgres, rabbitmq};
 
 use crate::lifetime::{ChildTest, is_running};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_kafka::Config;
-use xtask::services::kafka::{Node, NodeOptions, Operator};
+use test_servers::services::kafka::{Node, NodeOptions, Operator};
 
 use crate::server::{self, Nodes};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, Subscription};
 use aftercommit_pulsar::{Config, connect};
-use xtask::services::pulsar::{Node, NodeOptions, Operator};
+use test_servers::services::pulsar::{Node, NodeOptions, Operator};
 
 use crate::server::{self, Nodes};
 

@@ -1,6 +1,6 @@
 //! The node that all tests of this binary share.
 
-use xtask::services::rabbitmq::{Depths, Node, NodeOptions};
+use test_servers::services::rabbitmq::{Depths, Node, NodeOptions};
 
 use crate::server::{self, Nodes};
 

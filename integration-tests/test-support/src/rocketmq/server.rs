@@ -2,7 +2,7 @@
 
 use aftercommit_core::BoxError;
 use serde_json::json;
-use xtask::services::rocketmq::{Node, NodeOptions};
+use test_servers::services::rocketmq::{Node, NodeOptions};
 
 use crate::server::{self, Nodes};
 

@@ -14,7 +14,7 @@ use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 /// Uses a shared server, with one database per test.
 #[derive(Debug)]

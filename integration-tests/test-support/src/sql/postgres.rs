@@ -21,7 +21,7 @@ pub struct Fixture;
 #[async_trait]
 impl StoreFixture<PgInbox> for Fixture {
     async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<PgInbox>>, BoxError> {
-        let url = xtask::services::postgres::url()?;
+        let url = test_servers::services::postgres::url()?;
         Ok(Arc::new(Sandbox::new(&url).await?))
     }
 
@@ -40,7 +40,7 @@ pub struct Serializable;
 #[async_trait]
 impl StoreFixture<PgInbox> for Serializable {
     async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<PgInbox>>, BoxError> {
-        Ok(Arc::new(Sandbox::new(&xtask::services::postgres::url()?).await?.serializable()))
+        Ok(Arc::new(Sandbox::new(&test_servers::services::postgres::url()?).await?.serializable()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::guarantees::Group;
 use super::{DATABASES, GUARANTEES};
@@ -31,7 +31,7 @@ impl<'a> Coverage<'a> {
         let mut modules = test.split("::");
         let first = modules.next().unwrap_or_default();
         let (broker, database) = match (binary.split_once('/'), first.strip_prefix("on_")) {
-            (Some(("integration-tests", "suites")), Some(broker)) => (Some(broker), modules.next()),
+            (Some(("end-to-end", "suites")), Some(broker)) => (Some(broker), modules.next()),
             (Some(("sql", "conformance")), _) => (None, Some(first)),
             (Some(("rabbitmq", "conformance")), _) if first == "classic" => (Some("rabbitmq_classic"), None),
             (Some((broker, "conformance")), _) if super::BROKERS.contains(&broker) => (Some(broker), None),
@@ -97,7 +97,7 @@ mod tests {
             ("on_rabbitmq::mysql::inbox::keys::order", None),
             ("on_pulsar::postgres::inbox::keys::order", Some("Order, unordered")),
         ] {
-            coverage.add("integration-tests/suites", test, skipped);
+            coverage.add("end-to-end/suites", test, skipped);
         }
         coverage.add("sql/conformance", "sqlite::store::claim::waits", None);
         coverage

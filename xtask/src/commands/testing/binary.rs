@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use crate::commands::cargo::{Compiler, cargo_test, output};
 

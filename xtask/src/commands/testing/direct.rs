@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use crate::commands::cargo::{cargo, could_not_start};
 use crate::commands::environment::TestEnvironment;

@@ -4,7 +4,7 @@ use std::process::{Command, ExitStatus};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use crate::commands::cargo::could_not_start;
 use crate::commands::failures::Failures;

@@ -17,11 +17,8 @@ const THREADS: &str = "4";
 ///
 /// With a job per module, its private servers stop when it is done. The suites of a broker are a job per database, so that a
 /// shard can run two of them at once.
-const SPLIT: [(&str, usize); 3] = [
-    ("integration-tests/suites::on_", 2),
-    ("integration-tests/suites::", 1),
-    ("integration-tests/scenarios::", 1),
-];
+const SPLIT: [(&str, usize); 3] =
+    [("end-to-end/suites::on_", 2), ("end-to-end/suites::", 1), ("end-to-end/scenarios::", 1)];
 
 /// The longest jobs start first, or one of them would run alone at the end.
 const LONG: &[&str] = &[

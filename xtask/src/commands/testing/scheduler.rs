@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::job::Job;
 use crate::commands::failures::Failures;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::patterns::{lines, matches};
 
@@ -112,7 +112,7 @@ mod tests {
         assert!(!names.is_empty() && names.len() == shards.0.len());
         for shard in &shards.0 {
             assert!(!shard.patterns.is_empty(), "{}", shard.name);
-            xtask::services::named(&shard.servers).unwrap();
+            test_servers::services::named(&shard.servers).unwrap();
         }
     }
 }

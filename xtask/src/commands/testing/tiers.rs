@@ -3,7 +3,7 @@
 //! A test's id is `PACKAGE/BINARY::NAME`, without `aftercommit-` in the package, such as
 //! `kafka/conformance::settle::…` or `core/lib::retry::tests::…`.
 
-use xtask::{Error, Result};
+use test_servers::{Error, Result};
 
 use super::patterns::{lines, matches, passes};
 use super::shards::{Shard, Shards};
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     const QUICK: &str = "kafka/conformance::settle::a_new_test";
-    const FULL: &str = "integration-tests/scenarios::soak_kafka::a_new_test";
+    const FULL: &str = "end-to-end/scenarios::soak_kafka::a_new_test";
 
     fn parse(line: &str) -> Result<Selection> {
         Selection::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn further_pairs_run_their_whole_suites_only_on_request() {
         let ids = ["kafka::postgres", "memory::mysql", "kafka::mysql"]
-            .map(|pair| format!("integration-tests/suites::on_{pair}::inbox::once::a_new_test"));
+            .map(|pair| format!("end-to-end/suites::on_{pair}::inbox::once::a_new_test"));
         for (line, expected) in [
             ("--full", [true, true, false]),
             ("--shard kafka", [true, false, false]),

@@ -325,7 +325,7 @@ async fn statements_are_exact_on_sqlite() {
 async fn statements_are_exact_on_postgres() {
     use aftercommit::sql::{PgInbox, PgInboxOptions};
     let (url, schema) =
-        (xtask::services::postgres::url().unwrap(), format!("cli_{}", uuid::Uuid::new_v4().simple()));
+        (test_servers::services::postgres::url().unwrap(), format!("cli_{}", uuid::Uuid::new_v4().simple()));
     let options = PgInboxOptions::default().schema(&schema).unwrap();
     check!(PgInbox::connect_with(&url, options), Postgres, schema).run("DROP SCHEMA @ CASCADE").await;
 }
@@ -333,7 +333,7 @@ async fn statements_are_exact_on_postgres() {
 #[cfg(feature = "mysql")]
 mod mysql {
     use aftercommit::sql::{MySqlInbox, MySqlInboxOptions};
-    use xtask::services::mysql::Flavor;
+    use test_servers::services::mysql::Flavor;
 
     use super::*;
 

@@ -29,7 +29,7 @@ impl Inspector {
     fn new(home: &Home, console: &Console) -> Self {
         let browser = Browser::start(home);
         browser.open(&console.link);
-        Self { browser, axe: xtask::browser::axe_core().unwrap() }
+        Self { browser, axe: test_servers::browser::axe_core().unwrap() }
     }
 
     fn inspect(&self, console: &Console, name: &str, page: &str) {

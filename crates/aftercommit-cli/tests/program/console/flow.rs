@@ -1,6 +1,6 @@
 //! An operator's work in a browser, by keyboard alone, against a real consumer.
 
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::webdriver::{Browser, ENTER, TAB};
 use super::{Console, ledger, publish, wait_for_rows};

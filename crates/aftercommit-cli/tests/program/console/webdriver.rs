@@ -21,7 +21,7 @@ pub(super) struct Browser {
 
 impl Browser {
     pub(super) fn start(home: &Home) -> Self {
-        let (port, log) = (xtask::ports::reserve().unwrap(), home.path("chromedriver.log"));
+        let (port, log) = (test_servers::ports::reserve().unwrap(), home.path("chromedriver.log"));
         // Chromium has sockets in TMPDIR, whose paths must be short.
         let profile = tempfile::tempdir_in("/tmp").unwrap();
         let mut driver = home.command_of("chromedriver");

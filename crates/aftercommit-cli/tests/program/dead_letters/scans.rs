@@ -62,26 +62,26 @@ fn commands_keep_the_order_on_rabbitmq() {
 #[cfg(feature = "kafka")]
 #[test]
 fn commands_keep_the_order_on_kafka() {
-    commands_keep_the_order(&Home::new(), &xtask::services::kafka::url().unwrap());
+    commands_keep_the_order(&Home::new(), &test_servers::services::kafka::url().unwrap());
 }
 
 #[cfg(feature = "pulsar")]
 #[test]
 fn commands_keep_the_order_on_pulsar() {
-    commands_keep_the_order(&Home::new(), &xtask::services::pulsar::url().unwrap());
+    commands_keep_the_order(&Home::new(), &test_servers::services::pulsar::url().unwrap());
 }
 
 #[cfg(feature = "rocketmq")]
 #[test]
 fn commands_keep_the_order_on_rocketmq() {
-    commands_keep_the_order(&Home::new(), &xtask::services::rocketmq::url().unwrap());
+    commands_keep_the_order(&Home::new(), &test_servers::services::rocketmq::url().unwrap());
 }
 
 /// The broker first deletes files one minute after its start.
 #[cfg(feature = "rocketmq")]
 #[test]
 fn expired_dead_letters_are_reported_on_rocketmq() {
-    use xtask::services::rocketmq::{Node, NodeOptions};
+    use test_servers::services::rocketmq::{Node, NodeOptions};
 
     let hours: Vec<_> = (0..24).map(|hour| hour.to_string()).collect();
     let broker_config = &format!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit::{RetryPolicy, Subscription, connect};
 use serde_json::json;
-use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 
 use super::{assert_named, findings};
 use crate::run::Home;

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use xtask::services::kafka::{Node, NodeOptions, Operator, Proxied, Security, User};
+use test_servers::services::kafka::{Node, NodeOptions, Operator, Proxied, Security, User};
 
 /// The user of the SASL listener.
 pub(super) const USER: User<'_> = User { name: "lab", password: "right" };

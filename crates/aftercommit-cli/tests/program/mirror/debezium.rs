@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
-use xtask::services::{connect, kafka, postgres};
+use test_servers::services::{connect, kafka, postgres};
 
 use self::replica::Replica;
 use super::{count, example};

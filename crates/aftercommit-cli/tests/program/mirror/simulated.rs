@@ -3,7 +3,7 @@
 //! released.toml is the example of an earlier release, which mirrors with SQL. It must keep running unchanged.
 
 use sqlx::{Connection as _, PgConnection};
-use xtask::services::{apicurio, kafka};
+use test_servers::services::{apicurio, kafka};
 
 use super::{consume, database, example};
 use crate::database::Database;
@@ -44,7 +44,8 @@ impl Mirror {
 
     fn produce(&self) {
         let requirements = std::fs::read_to_string(format!("{FOLDER}/requirements.txt")).unwrap();
-        let mut python = xtask::python::with_packages(&requirements.lines().collect::<Vec<_>>()).unwrap();
+        let mut python =
+            test_servers::python::with_packages(&requirements.lines().collect::<Vec<_>>()).unwrap();
         python.arg(format!("{FOLDER}/produce.py")).args(["--changes", &CHANGES.to_string()]);
         python.args(["--database", &self.database.url(), "--bootstrap", &self.kafka.bootstrap()]);
         python.args(self.registry.as_ref().map(|registry| format!("--registry={}", registry.url())));

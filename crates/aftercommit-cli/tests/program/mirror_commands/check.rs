@@ -1,7 +1,7 @@
 //! `mirror check` names each cause, and its fix ends the finding.
 
 use serde_json::{Value, json};
-use xtask::services::{mysql, postgres};
+use test_servers::services::{mysql, postgres};
 
 use super::mirror;
 use crate::job::Job;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
-use xtask::services::mysql::Flavor;
-use xtask::services::postgres::{Node, NodeOptions, Pooler};
+use test_servers::services::mysql::Flavor;
+use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 
 use super::mirror;
 use crate::database::Database;

@@ -1,6 +1,6 @@
 //! What is refused on MySQL, and the advice for it.
 
-use xtask::services::mysql::{Node, NodeOptions};
+use test_servers::services::mysql::{Node, NodeOptions};
 
 use super::{name_of, on_both_servers};
 use crate::doctor::{assert_named, findings};

@@ -1,6 +1,6 @@
 //! Which kind of transaction `consume` uses, and what it writes to the binary log.
 
-use xtask::services::mysql::{Node, NodeOptions};
+use test_servers::services::mysql::{Node, NodeOptions};
 
 use crate::doctor::{assert_named, findings};
 use crate::job::Job;

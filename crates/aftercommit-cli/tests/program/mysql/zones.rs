@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use xtask::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 use super::client::{SETTLING, consume};
 use super::empty;

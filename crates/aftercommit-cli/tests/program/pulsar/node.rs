@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use xtask::services::pulsar::{Node, NodeOptions, Operator};
+use test_servers::services::pulsar::{Node, NodeOptions, Operator};
 
 /// The role that the lab authenticates as.
 const SUBJECT: &str = "operator";

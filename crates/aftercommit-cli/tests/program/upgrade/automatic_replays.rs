@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use super::Release::{Current, Previous};
 use super::{Deployment, Release};

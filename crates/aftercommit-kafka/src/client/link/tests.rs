@@ -38,7 +38,7 @@ fn slow_broker_is_awaited_after_it_restarted() {
 
 #[test]
 fn broker_that_closes_every_connection_is_not_reported_as_a_timeout() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, unused.get()))).unwrap();
     match link(proxy.addr()).metadata(None).map(drop) {
         Err(BrokerError::Unreachable { reason, .. }) => assert!(!reason.contains("within"), "{reason}"),

@@ -19,7 +19,7 @@ async fn connect_error(config: Config) -> BrokerError {
 
 #[tokio::test]
 async fn unreachable_host_fails_fast_and_is_named() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     // Fails before the request timeout.
     let config = Config::new(&format!("kafka://u:hunter2@127.0.0.1:{port}")).unwrap();
@@ -50,8 +50,8 @@ async fn unresolvable_host_name_is_unreachable() {
 
 #[tokio::test]
 async fn second_host_is_tried_when_the_first_is_unreachable() {
-    let unused = xtask::ports::reserve().unwrap();
-    let running = xtask::services::kafka::bootstrap().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
+    let running = test_servers::services::kafka::bootstrap().unwrap();
     let config = Config::new(&format!("kafka://127.0.0.1:{},{running}", unused.get())).unwrap();
     connect(with_long_timeouts(config)).await.unwrap();
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_kafka::{Assignor, Config, connect};
+use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
-use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::logs;
 use crate::support::{ack, consume, publish_to, subscription, take, until_not_ready, until_ready};

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use aftercommit_kafka::{Assignor, Config, connect};
 use futures_util::FutureExt as _;
+use test_servers::services::kafka::{Node, NodeOptions};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
-use xtask::services::kafka::{Node, NodeOptions};
 
 use crate::support::{consume, publish_to, subscription, unique, until, until_not_ready, until_ready};
 

@@ -9,10 +9,10 @@ use aftercommit_kafka::{Config, OAuthToken, connect};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
+use test_servers::services::Certificates;
+use test_servers::services::kafka::{Node, NodeOptions, Security};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::block_in_place;
-use xtask::services::Certificates;
-use xtask::services::kafka::{Node, NodeOptions, Security};
 
 use crate::support::{ack, consume, send, take_one, until};
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Destination, Message, PublishError, Subscription};
 use aftercommit_kafka::{Config, Sasl, connect};
+use test_servers::services::Certificates;
+use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
-use xtask::services::Certificates;
-use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::support::{send, unique};
 

@@ -46,7 +46,7 @@ impl Fixture {
         let topic = self.topic.clone();
         let begin = move || {
             let mut client = ClientConfig::new();
-            client.set("bootstrap.servers", xtask::services::kafka::bootstrap().unwrap());
+            client.set("bootstrap.servers", test_servers::services::kafka::bootstrap().unwrap());
             let producer: BaseProducer = client.set("transactional.id", unique("backlog")).create().unwrap();
             producer.init_transactions(TIMEOUT).unwrap();
             producer.begin_transaction().unwrap();

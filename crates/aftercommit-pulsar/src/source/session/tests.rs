@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use test_servers::services::pulsar::{Operator, Start};
 use tokio::task::spawn_blocking;
-use xtask::services::pulsar::{Operator, Start};
 
 use super::*;
 use crate::topic::Topic;
@@ -13,9 +13,9 @@ const SUBSCRIPTION: &str = "tester";
 
 /// Runs a blocking administrative operation.
 async fn operate<T: Send + 'static>(
-    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+    operation: impl FnOnce(&Operator) -> test_servers::Result<T> + Send + 'static,
 ) -> T {
-    let operator = xtask::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
+    let operator = test_servers::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
     let hint = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
     spawn_blocking(move || operation(&operator))
         .await
@@ -33,7 +33,7 @@ async fn session_opens_when_the_library_buffer_is_already_full() {
         operator.create_subscription(&topic, SUBSCRIPTION, Start::Earliest)
     })
     .await;
-    let mut config = Config::new(&xtask::services::pulsar::url().unwrap()).unwrap();
+    let mut config = Config::new(&test_servers::services::pulsar::url().unwrap()).unwrap();
     (config.connect_timeout, config.request_timeout) = (TIMEOUT, TIMEOUT);
     let config = Arc::new(config);
     let client = client::open(&config, ReconnectGuard::default(), client::NEVER).await.unwrap();

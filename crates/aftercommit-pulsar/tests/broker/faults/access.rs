@@ -29,7 +29,7 @@ async fn connect_error(config: Config, within: Duration) -> BrokerError {
 
 #[tokio::test]
 async fn unreachable_host_fails_fast_and_is_named() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     match connect_error(
         with_five_minute_timeouts(&format!("pulsar://127.0.0.1:{port}?token=hunter2")),
@@ -64,17 +64,17 @@ async fn unresolvable_host_name_is_unreachable() {
 
 #[tokio::test]
 async fn second_host_is_tried_when_the_first_is_unreachable() {
-    let running = xtask::services::pulsar::url().unwrap();
+    let running = test_servers::services::pulsar::url().unwrap();
     let running = running.strip_prefix("pulsar://").unwrap();
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let both = format!("pulsar://127.0.0.1:{},{running}", unused.get());
     connect(with_long_timeouts(Config::new(&both).unwrap())).await.unwrap();
 }
 
 #[tokio::test]
 async fn unreachable_rest_api_fails_fast_and_is_named() {
-    let running = xtask::services::pulsar::url().unwrap();
-    let unused = xtask::ports::reserve().unwrap();
+    let running = test_servers::services::pulsar::url().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     let admin = format!("http://127.0.0.1:{port}");
     let error =
@@ -106,7 +106,7 @@ fn mock_admin_without_owners() -> String {
 
 #[tokio::test]
 async fn topic_without_an_owner_is_a_retryable_error() {
-    let config = with_long_timeouts(Config::new(&xtask::services::pulsar::url().unwrap()).unwrap());
+    let config = with_long_timeouts(Config::new(&test_servers::services::pulsar::url().unwrap()).unwrap());
     let broker = connect(config.with_admin(&mock_admin_without_owners()).unwrap()).await.unwrap();
     let subscription = Subscription::new("c", "t").unwrap();
     for error in [broker.source(&subscription).await.err(), broker.declare(&subscription).await.err()] {

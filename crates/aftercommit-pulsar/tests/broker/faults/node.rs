@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::{Config, connect};
 use futures_util::future::{join, join_all};
+use test_servers::services::pulsar::{Node, NodeOptions, Start};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
-use xtask::services::pulsar::{Node, NodeOptions, Start};
 
 use crate::shared::{send, send_retry, unique};
 
@@ -49,7 +49,7 @@ impl PrivateBroker {
 
     async fn on_node<T: Send + 'static>(
         &self,
-        operation: impl FnOnce(&Node) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Node) -> test_servers::Result<T> + Send + 'static,
     ) -> T {
         let node = Arc::clone(&self.node);
         spawn_blocking(move || operation(&node)).await.unwrap().unwrap()

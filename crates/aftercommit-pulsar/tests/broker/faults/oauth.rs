@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::{BrokerError, Destination, Message, Subscription};
 use aftercommit_pulsar::{Config, connect};
 use serde_json::json;
+use test_servers::services::pulsar::{Node, NodeOptions, start_issuer};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::block_in_place;
-use xtask::services::pulsar::{Node, NodeOptions, start_issuer};
 
 use crate::shared::{send, unique};
 use crate::support::{ack, take_one};
@@ -66,7 +66,7 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
         matches!(denied, BrokerError::Denied { .. }) && denied.to_string().contains("invalid_client"),
         "{denied:?}"
     );
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let unavailable =
         connect(config(&format!("http://127.0.0.1:{}/", unused.get()), SECRET)).await.err().unwrap();
     assert!(unavailable.is_retryable() && unavailable.to_string().contains("OAuth 2"), "{unavailable:?}");

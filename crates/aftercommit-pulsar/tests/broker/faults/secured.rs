@@ -8,9 +8,9 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_pulsar::{Config, connect};
+use test_servers::services::pulsar::{Node, NodeOptions};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
-use xtask::services::pulsar::{Node, NodeOptions};
 
 use crate::shared::{refused, send, unique};
 use crate::support::{ack, python, take, take_one};

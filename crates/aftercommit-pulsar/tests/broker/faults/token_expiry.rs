@@ -8,10 +8,10 @@ use aftercommit_core::{
 };
 use aftercommit_pulsar::{Config, connect};
 use futures_util::future::join;
+use test_servers::services::pulsar::NodeOptions;
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use xtask::services::pulsar::NodeOptions;
 
 use crate::shared::{send, send_retry, unique};
 use crate::support::{TIMEOUT, ack, number, take_one, until, until_down, until_up};

@@ -150,8 +150,9 @@ async fn close_is_bounded_when_the_broker_is_frozen_or_killed() {
         topic.publish(0..5).await;
         let mut source = topic.source_with(config.clone(), 5).await;
         let mut in_flight = take(&mut source, 5).await;
-        let disrupt =
-            move |node: &xtask::services::pulsar::Node| if is_killed { node.kill() } else { node.freeze() };
+        let disrupt = move |node: &test_servers::services::pulsar::Node| {
+            if is_killed { node.kill() } else { node.freeze() }
+        };
         topic.server.control(disrupt).await.unwrap();
         let acked = tokio::spawn(ack(in_flight.remove(0)));
         let started_at = Instant::now();

@@ -4,10 +4,10 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Concern, Finding};
 use aftercommit_rabbitmq::{Config, connect};
 use serde_json::json;
+use test_servers::services::rabbitmq::{Node, NodeOptions};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 use url::Url;
-use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use crate::support::{TIMEOUT, config, long_timeouts};
 
@@ -28,7 +28,7 @@ async fn wrong_password_is_denied() {
 
 #[tokio::test]
 async fn missing_virtual_host_is_denied_and_named() {
-    let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
+    let mut url = Url::parse(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
     url.set_path("test-no-such-vhost");
     match refused(long_timeouts(Config::new(url.as_str()).unwrap())).await {
         BrokerError::Denied { reason, .. } => assert!(reason.contains("test-no-such-vhost"), "{reason}"),
@@ -38,7 +38,7 @@ async fn missing_virtual_host_is_denied_and_named() {
 
 #[tokio::test]
 async fn refused_connection_names_the_host_without_waiting_for_the_timeout() {
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     let config = Config::new(&format!("amqp://u:hunter2@127.0.0.1:{port}")).unwrap();
     // Long enough that waiting for it would fail the test's time limit.
@@ -62,7 +62,7 @@ async fn unresponsive_host_times_out() {
 
 #[tokio::test]
 async fn server_with_another_protocol_is_unreachable() {
-    let management = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
+    let management = Url::parse(&test_servers::services::rabbitmq::management_url().unwrap()).unwrap();
     let url = format!("amqp://u:hunter2@{}:{}", management.host_str().unwrap(), management.port().unwrap());
     let error = refused(Config::new(&url).unwrap()).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
@@ -70,7 +70,7 @@ async fn server_with_another_protocol_is_unreachable() {
 
 #[tokio::test]
 async fn wrong_credentials_for_the_management_api_are_reported_as_unchecked() {
-    let mut management = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
+    let mut management = Url::parse(&test_servers::services::rabbitmq::management_url().unwrap()).unwrap();
     management.set_password(Some("hunter2")).unwrap();
     let config = config().with_management(management.as_str()).unwrap();
     let queue = crate::support::Queue::with(config, "mgmt", None).await;
@@ -88,7 +88,8 @@ async fn node_at_its_connection_limit_is_skipped() {
         .unwrap();
     let error = refused(long_timeouts(Config::new(&full.amqp_url()).unwrap())).await;
     assert!(error.to_string().contains("connection limit"), "{error}");
-    let both =
-        xtask::services::rabbitmq::url().unwrap().replace('@', &format!("@127.0.0.1:{},", full.amqp_port()));
+    let both = test_servers::services::rabbitmq::url()
+        .unwrap()
+        .replace('@', &format!("@127.0.0.1:{},", full.amqp_port()));
     connect(long_timeouts(Config::new(&both).unwrap())).await.unwrap();
 }

@@ -7,9 +7,9 @@ use aftercommit_core::{
     Broker, Message, PublishError, Publisher, Redelivered, SettleError, Source, Subscription,
 };
 use aftercommit_rabbitmq::{Config, QueueType};
+use test_servers::services::rabbitmq::{Node, NodeOptions};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use super::{until_down, until_up};
 use crate::support::{TIMEOUT, ack, long_timeouts, recv_many, recv_one, send, text};

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use aftercommit_core::{BrokerError, Destination, Message, Subscription};
 use aftercommit_rabbitmq::{Config, Sasl, connect};
+use test_servers::services::rabbitmq::{Node, NodeOptions};
 use tokio::task::spawn_blocking;
-use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use crate::support::{ack, recv_one, send, text};
 
@@ -95,7 +95,7 @@ async fn round_trip(config: Config) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_and_client_certificates_are_verified() {
     let dir = CertificateDir::new();
-    let [port, management] = [(); 2].map(|()| xtask::ports::reserve().unwrap());
+    let [port, management] = [(); 2].map(|()| test_servers::ports::reserve().unwrap());
     let (dir, node) = spawn_blocking({
         let (port, management) = (port.get(), management.get());
         move || {

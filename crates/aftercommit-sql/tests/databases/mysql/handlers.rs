@@ -89,7 +89,7 @@ async fn nothing_commits_after_an_ignored_deadlock(sandbox: &Sandbox) {
 /// MariaDB has this setting on by default from 11.6.2.
 #[tokio::test]
 async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
-    let sandbox = Sandbox::new(&xtask::services::mariadb::url().unwrap()).await.unwrap();
+    let sandbox = Sandbox::new(&test_servers::services::mariadb::url().unwrap()).await.unwrap();
     migrated(&sandbox).await;
     sandbox.execute("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
     let store =

@@ -44,7 +44,7 @@ async fn proxy_without_completion_clauses(upstream: u16) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn vitess_is_refused_instead_of_retried() {
-    let sandbox = Sandbox::new(&xtask::services::mysql::url().unwrap()).await.unwrap();
+    let sandbox = Sandbox::new(&test_servers::services::mysql::url().unwrap()).await.unwrap();
     let port = proxy_without_completion_clauses(sandbox.server().get_port()).await;
     let server = sandbox.server().port(port).ssl_mode(MySqlSslMode::Disabled);
     let store = store_with(server, "DO 0", MySqlInboxOptions::default());

@@ -10,7 +10,7 @@ use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
-use xtask::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 use super::{claimed, claimed_ahead, commit, expect_nothing_committed, migrated, run};
 use crate::database::billing;

@@ -4,7 +4,7 @@ use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Fault, MessageId};
 use aftercommit_inbox::admin::InboxFilter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use super::private_server::{FLAVORS, start};
 use super::{claimed, commit, expect_nothing_committed, migrated, run, store_of};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use aftercommit_core::{Concern, Finding};
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
+use test_servers::services::postgres::{Node, NodeOptions};
 use test_support::logs;
 use test_support::proxy::{Action, find, intercept};
-use xtask::services::postgres::{Node, NodeOptions};
 
 use super::expect_new;
 

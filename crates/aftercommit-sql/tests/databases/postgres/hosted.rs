@@ -3,7 +3,7 @@
 use aftercommit_core::chain;
 use aftercommit_inbox::{Fault, InboxStore as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{expect_new, shared_sandbox};
 
@@ -11,9 +11,9 @@ use super::{expect_new, shared_sandbox};
 async fn provider_urls_connect_and_select_the_schema() {
     let sandbox = shared_sandbox().await;
     let (url, schema, server) =
-        (xtask::services::postgres::url().unwrap(), sandbox.schema(), sandbox.server());
+        (test_servers::services::postgres::url().unwrap(), sandbox.schema(), sandbox.server());
     let (host, port) = (server.get_host(), server.get_port());
-    let unused = xtask::ports::reserve().unwrap();
+    let unused = test_servers::ports::reserve().unwrap();
     let urls = [
         format!(
             "{url}?channel_binding=prefer&connect_timeout=10&target_session_attrs=read-write&supa=base-pooler.x"
@@ -38,7 +38,7 @@ async fn provider_urls_connect_and_select_the_schema() {
 
 #[tokio::test]
 async fn pool_size_in_the_url_overrides_the_options() {
-    let url = xtask::services::postgres::url().unwrap();
+    let url = test_servers::services::postgres::url().unwrap();
     let sized = |connections| PgInboxOptions::default().pool_size(connections);
     sized(0).unwrap_err();
     for (query, options, lanes) in [

@@ -5,8 +5,8 @@ use aftercommit_core::chain;
 use aftercommit_inbox::{Fault, InboxStore as _, Session as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 use test_support::proxy::{Action, find, intercept};
-use xtask::services::postgres::{Node, NodeOptions, Pooler};
 
 use super::{billing, expect_new, id, shared_sandbox, store_at};
 use crate::sandbox::postgres::claimed;
@@ -26,7 +26,7 @@ async fn migrated_node(extra_config: &str) -> Node {
 
 fn set(node: &Node, setting: &str) {
     node.sql(&format!("ALTER SYSTEM SET {setting}")).unwrap();
-    node.restart(xtask::services::postgres::Shutdown::Fast).unwrap();
+    node.restart(test_servers::services::postgres::Shutdown::Fast).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use aftercommit_outbox::{
 };
 use aftercommit_sql::{PgInbox, PgOutbox};
 use futures_util::future::join_all;
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::standby::{CANCEL, while_repeating};
 use crate::database::{HOUR, SqlStore as _};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_conformance::store::{Act, StoreSandbox};
 use aftercommit_inbox::{Fault, InboxStore, Session};
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{billing, expect_new, handle, id, shared_sandbox, store, store_at, within};
 use crate::sandbox::postgres::{Sandbox, claimed};

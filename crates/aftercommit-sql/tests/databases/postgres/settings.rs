@@ -7,7 +7,7 @@ use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_sql::PgInboxOptions;
 use futures_util::future::poll_immediate;
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{billing, expect_new, id, shared_sandbox, store, store_at, within};
 use crate::sandbox::postgres::{Sandbox, claimed};

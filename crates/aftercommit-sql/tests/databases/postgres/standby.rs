@@ -10,8 +10,8 @@ use aftercommit_inbox::lease::Acquisition;
 use aftercommit_inbox::{Failures, Fault, InboxStore as _, LeaseStore as _, Session as _, StoreError};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 use time::OffsetDateTime;
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{billing, id, store_at, within};
 use crate::database::{HOUR, key};

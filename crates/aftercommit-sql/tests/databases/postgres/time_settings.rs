@@ -65,7 +65,7 @@ struct Tenant {
 
 impl Tenant {
     async fn new() -> Self {
-        let admin = PgConnection::connect(&xtask::services::postgres::url().unwrap()).await.unwrap();
+        let admin = PgConnection::connect(&test_servers::services::postgres::url().unwrap()).await.unwrap();
         let mut tenant = Self { name: crate::sandbox::name(), admin };
         tenant.run("CREATE ROLE {n} LOGIN PASSWORD 'hunter2'").await;
         tenant.run("CREATE DATABASE {n} OWNER {n}").await;
@@ -84,7 +84,7 @@ impl Tenant {
     }
 
     fn url(&self) -> String {
-        let shared = xtask::services::postgres::url().unwrap();
+        let shared = test_servers::services::postgres::url().unwrap();
         format!("{shared}?user={0}&dbname={0}&password=hunter2", self.name)
     }
 

@@ -5,9 +5,9 @@
 use std::io::Write as _;
 
 use aftercommit_core::{Failure, IdPolicy, Message, MissingId};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::{crash_process, products};
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::{crash_process, products};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;

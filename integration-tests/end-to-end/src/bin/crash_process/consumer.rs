@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::products;
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::products;
-use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;

@@ -7,7 +7,7 @@ mod aborting_consumer;
 mod consumer;
 mod relay;
 
-use aftercommit_integration_tests::database::Database;
+use aftercommit_end_to_end::database::Database;
 use rustix::process::{Signal, getpid, kill_process};
 
 #[tokio::main]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
-use aftercommit_integration_tests::{crash_process, products};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::{crash_process, products};
 use aftercommit_sql::PgOutbox;
 use rustix::process::{Signal, getpid, kill_process};
 

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sqlx::{Connection as _, PgConnection};
+use test_servers::services::postgres::Shutdown::Immediate;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use xtask::services::postgres::Shutdown::Immediate;
 
 use super::foreign::Producer;
 use super::{Consumers, Profile, Subject};
@@ -58,7 +58,7 @@ pub(super) fn profile(driver: &Driver, servers: &Servers, seed: u64) -> Profile 
         shared.lock().expect("no panic").report(number, partition, offset, must_apply);
     };
     let python =
-        Command::new(xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}")));
+        Command::new(test_servers::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}")));
     let (bootstrap, _) = servers.broker.url.trim_start_matches("kafka://").split_once('?').expect("a query");
     let producer = Producer::start(python, "produce_lines.py", [bootstrap, TOPIC], TIMEOUT, report);
 

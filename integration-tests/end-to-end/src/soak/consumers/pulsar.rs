@@ -31,7 +31,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use xtask::services::postgres::Shutdown::Immediate;
+use test_servers::services::postgres::Shutdown::Immediate;
 
 use super::foreign::Producer;
 use super::{Consumers, Profile, Subject, position_of};
@@ -62,7 +62,7 @@ pub(super) fn profile(servers: &Servers, is_long: bool) -> Profile {
         let number = load::number(line).unwrap_or_else(|| panic!("not a report: {line}"));
         shared.lock().expect("no panic").insert(number);
     };
-    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let python = test_servers::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
     let (direct, _) = servers.broker.url.split_once('?').expect("a query");
     let producer = Producer::start(python, "produce_pulsar.py", [direct, TOPIC], FLUSH_TIMEOUT, report);
 

@@ -8,7 +8,7 @@ use aftercommit_core::{Destination, Publisher};
 use aftercommit_rabbitmq::Config;
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use xtask::services::postgres::Shutdown::{Fast, Immediate};
+use test_servers::services::postgres::Shutdown::{Fast, Immediate};
 
 use super::{Profile, Subject};
 use crate::driver::chaos::Fault::{

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_conformance::proxy::Proxy;
-use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 
 use crate::node::{self, Private};
 

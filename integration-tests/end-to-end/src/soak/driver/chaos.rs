@@ -10,8 +10,8 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use test_servers::services::postgres::Shutdown;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
-use xtask::services::postgres::Shutdown;
 
 use super::Driver;
 use super::broker::Product;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
+use test_servers::services::postgres::Node;
 use tokio::time::timeout;
-use xtask::services::postgres::Node;
 
 use crate::database::Database;
 use crate::node::{self, Private};

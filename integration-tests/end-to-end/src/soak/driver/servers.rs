@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
 use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
+use test_servers::services::{kafka, pulsar};
 use tokio::time::timeout;
-use xtask::services::{kafka, pulsar};
 
 use super::broker::{Node, PARTITIONS, PrivateBroker, Product};
 use super::postgres::Postgres;
@@ -159,7 +159,7 @@ impl Servers {
 
     async fn kafka<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&kafka::Operator) -> xtask::Result<T> + Send + 'static,
+        call: impl FnOnce(&kafka::Operator) -> test_servers::Result<T> + Send + 'static,
     ) -> Result<T, String> {
         let operator = self.kafka_operator.clone().expect("the broker is Kafka");
         let result = tokio::task::spawn_blocking(move || call(&operator)).await.expect("no panic");
@@ -168,7 +168,7 @@ impl Servers {
 
     async fn pulsar<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&pulsar::Operator) -> xtask::Result<T> + Send + 'static,
+        call: impl FnOnce(&pulsar::Operator) -> test_servers::Result<T> + Send + 'static,
     ) -> Result<T, String> {
         let Node::Pulsar(node) = &self.broker.node else { panic!("the broker is not Pulsar") };
         let result = node.call(|node| Ok(call(&node.operator().with_deadline(OPERATOR_DEADLINE)))).await;

@@ -8,8 +8,8 @@ use aftercommit_sql::MySqlInbox;
 use sqlx::mysql::{MySqlPool, MySqlPoolOptions};
 use sqlx::postgres::{PgPool, PgPoolOptions};
 use sqlx::{AssertSqlSafe, raw_sql};
-use xtask::services::mysql::Flavor;
-use xtask::services::{mysql, postgres};
+use test_servers::services::mysql::Flavor;
+use test_servers::services::{mysql, postgres};
 
 use crate::database::Database;
 use crate::node::{self, Private};

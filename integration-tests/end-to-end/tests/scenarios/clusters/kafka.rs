@@ -5,7 +5,7 @@ use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::{Metadata, MetadataTopic};
-use xtask::services::kafka;
+use test_servers::services::kafka;
 
 use super::{Cluster, SOURCE};
 

@@ -1,5 +1,5 @@
 use aftercommit_core::Destination;
-use xtask::services::rabbitmq;
+use test_servers::services::rabbitmq;
 
 use super::{Cluster, SOURCE};
 

@@ -8,9 +8,9 @@ use aftercommit_conformance::inbox::InboxFixture as _;
 use aftercommit_core::{
     BoxError, Broker as _, Destination, FailureStorage, Message, Outgoing, RetryPolicy, Subscription,
 };
-use aftercommit_integration_tests::crash_harness::{CONSUMER, Harness, Queues, RunEnd, SENT};
-use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
-use aftercommit_integration_tests::test_consumer::id;
+use aftercommit_end_to_end::crash_harness::{CONSUMER, Harness, Queues, RunEnd, SENT};
+use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
+use aftercommit_end_to_end::test_consumer::id;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::SqliteInbox;
 use async_trait::async_trait;

@@ -1,10 +1,10 @@
 //! A private RabbitMQ node, for inspecting what a killed consumer leaves behind.
 
-use aftercommit_integration_tests::node::{self, Private};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::node::{self, Private};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
+use test_servers::services::rabbitmq::{Depth, Depths, Node};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
-use xtask::services::rabbitmq::{Depth, Depths, Node};
 
 pub(crate) struct Server {
     node: Private<Node>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_conformance::store::{BrokenStore, Defect};
 use aftercommit_core::{BoxError, Failure};
-use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
+use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_sql::SqliteInbox;
 use aftercommit_sql::sqlx::sqlite::SqliteConnection;
 use async_trait::async_trait;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{RetryPolicy, Subscription};
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;

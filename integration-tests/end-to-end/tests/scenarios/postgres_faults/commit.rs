@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy, Trigger};
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::Running;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 

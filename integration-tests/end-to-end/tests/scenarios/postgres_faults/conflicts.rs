@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use aftercommit_core::{Message, Subscription};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use tokio::time::Instant;
@@ -108,7 +108,7 @@ async fn serialization_failure_at_commit_costs_no_attempt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
     let fixture = Fixture::new("opposite").await;
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     let other =
         Queue::on(&url, fixture.queue.consumer(), &format!("{}.other", fixture.queue.consumer())).await;
     let start = async |subscription: &Subscription| {

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Message;
+use aftercommit_end_to_end::database::{SHORT_WAIT, effect};
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Handled, handler_fn};
-use aftercommit_integration_tests::database::{SHORT_WAIT, effect};
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions, Postgres};
+use test_servers::services::postgres::Shutdown;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
-use xtask::services::postgres::Shutdown;
 
 use super::fixture::{Fixture, id, ids, inserting_handler, short_retries};
 

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use tokio::sync::Notify;

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use aftercommit_core::{Message, RetryPolicy};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, Handler, Running, handler_fn, metric};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 

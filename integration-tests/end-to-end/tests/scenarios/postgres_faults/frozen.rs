@@ -4,10 +4,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use aftercommit_core::{Message, Subscription};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::products::proxied_rabbitmq;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::products::proxied_rabbitmq;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
 use rustix::process::{Pid, Signal, kill_process};

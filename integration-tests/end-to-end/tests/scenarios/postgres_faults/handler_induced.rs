@@ -2,8 +2,8 @@
 //! dead-lettered without blocking others.
 
 use aftercommit_core::Message;
+use aftercommit_end_to_end::database::effect;
 use aftercommit_inbox::{Handled, handler_fn};
-use aftercommit_integration_tests::database::effect;
 use sqlx::Connection;
 use sqlx::postgres::PgConnection;
 

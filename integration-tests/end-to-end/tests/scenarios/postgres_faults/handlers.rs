@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use aftercommit_core::{HeaderValue, Message, dead_letter};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Handled, handler_fn};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::until::TIMEOUT;
 use sqlx::postgres::PgConnection;
 use tokio::time::timeout;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Consumer;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::PgInbox;
 

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use aftercommit_core::{Message, MessageId};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Handled, Handler, typed};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use serde::Deserialize;
 use sqlx::postgres::PgConnection;

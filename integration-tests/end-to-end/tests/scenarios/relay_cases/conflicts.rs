@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use aftercommit_core::{BoxError, Message};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::queue::Queue;
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::queue::Queue;
 use aftercommit_outbox::{Event, OutboxStore as _};
 use futures_util::future::join_all;
 

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Destination, Failure, Message, Subscription};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::{products, unique_suffix};
 use aftercommit_inbox::{Consumer, Handled, Retention, typed_fn};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
-use aftercommit_integration_tests::{products, unique_suffix};
 use aftercommit_outbox::{Event, OutboxStore as _, Relay};
 use aftercommit_sql::{PgInbox, PgOutbox};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
-use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -72,7 +72,8 @@ async fn each_surviving_order_gets_one_parcel_and_no_other_gets_any() {
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", primary.port(), standby.port());
     let url =
         |name| format!("postgres://aftercommit@{hosts}/aftercommit?pool_timeout=3&application_name={name}");
-    let connect = async || products::connect(&xtask::services::rabbitmq::url().unwrap()).await.unwrap();
+    let connect =
+        async || products::connect(&test_servers::services::rabbitmq::url().unwrap()).await.unwrap();
 
     let (name, broker) = (format!("failover_{}", unique_suffix()), connect().await);
     let orders = Subscription::new("shipping", &name)

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use aftercommit_rabbitmq::Config;
 use tokio::time::timeout;
 
 pub(crate) async fn database(name: &str) -> Database {
-    Database::create(&xtask::services::postgres::url().unwrap(), name).await
+    Database::create(&test_servers::services::postgres::url().unwrap(), name).await
 }
 
 /// A relay with short delays, and timeouts long enough for a busy machine.

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::Destination;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use lapin::options::{BasicGetOptions, QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, ConnectionProperties};
@@ -18,7 +18,7 @@ const CAPACITY: usize = 10;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_events_are_not_marked_published() {
     let db = database("full").await;
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     let mut queue = FullQueue::new(&url, db.schema()).await;
     db.append(&events(&Destination::new("").with_routing_key(db.schema()), EVENTS)).await;
     let broker = aftercommit_rabbitmq::connect(config(&url)).await.unwrap();

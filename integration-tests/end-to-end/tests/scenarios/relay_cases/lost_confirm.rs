@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use aftercommit_conformance::proxy::{Direction, Pattern};
-use aftercommit_integration_tests::products::proxied_rabbitmq;
-use aftercommit_integration_tests::queue::Queue;
+use aftercommit_end_to_end::products::proxied_rabbitmq;
+use aftercommit_end_to_end::queue::Queue;
 
 use super::fixture::{config, database, events, received, tear_down, test_relay};
 

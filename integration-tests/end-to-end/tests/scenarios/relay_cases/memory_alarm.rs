@@ -2,11 +2,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Message;
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;

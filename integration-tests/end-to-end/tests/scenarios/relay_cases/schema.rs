@@ -1,12 +1,12 @@
 use aftercommit_core::Destination;
-use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_end_to_end::products::{self, Product};
 use serde_json::json;
-use xtask::services::pulsar::Operator;
+use test_servers::services::pulsar::Operator;
 
 use super::fixture::{database, event, tear_down, test_relay};
 
-async fn operate(act: impl FnOnce(&Operator) -> xtask::Result<()> + Send + 'static) {
-    let acting = tokio::task::spawn_blocking(move || act(&xtask::services::pulsar::operator()?));
+async fn operate(act: impl FnOnce(&Operator) -> test_servers::Result<()> + Send + 'static) {
+    let acting = tokio::task::spawn_blocking(move || act(&test_servers::services::pulsar::operator()?));
     acting.await.unwrap().unwrap_or_else(|error| {
         panic!("{error}\nThe tests need Pulsar: start it with `cargo xtask services up pulsar`")
     });

@@ -1,7 +1,7 @@
 use std::sync::{Arc, Mutex};
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_integration_tests::queue::Queue;
+use aftercommit_end_to_end::queue::Queue;
 use aftercommit_outbox::Event;
 
 use super::fixture::{config, database, event, events, tear_down, test_relay};
@@ -24,7 +24,7 @@ async fn unpublishable_events_fail_without_affecting_others() {
     all.extend(events(&queue.destination(), 997));
     db.append(&all).await;
 
-    let url = xtask::services::rabbitmq::url().unwrap();
+    let url = test_servers::services::rabbitmq::url().unwrap();
     let config = config(&url).with_max_message_size(LARGEST).unwrap();
     let reported = Arc::new(Mutex::new(Vec::new()));
     let report = Arc::clone(&reported);

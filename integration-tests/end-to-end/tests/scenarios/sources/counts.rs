@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aftercommit::admin::status::{Kind, Severity};
 use aftercommit_core::{Destination, HeaderValue};
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -16,7 +16,7 @@ on_each_broker!(messages_that_cannot_be_received_cause_no_critical_finding);
 /// Returns a producer whose transaction has written 50 records.
 fn open_transaction(topic: &str) -> BaseProducer {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", xtask::services::kafka::bootstrap().unwrap());
+    config.set("bootstrap.servers", test_servers::services::kafka::bootstrap().unwrap());
     config.set("transactional.id", topic).set("transaction.timeout.ms", "600000");
     let producer: BaseProducer = config.create().unwrap();
     producer.init_transactions(TIMEOUT).unwrap();

@@ -8,15 +8,15 @@ use aftercommit::Service;
 use aftercommit::admin::Admin;
 use aftercommit::admin::status::{Finding, Kind};
 use aftercommit_core::{Broker, Destination, EventType, Failure, Message, Outgoing, Subscription};
+use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Consumer, Router};
-use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnection;
-use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::instance::Instance;
 

@@ -4,10 +4,10 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
+use test_servers::services::kafka::Proxied;
 use test_support::proxy::{Action, find, intercept, serve};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use xtask::services::kafka::Proxied;
 
 const METADATA: i16 = 3;
 const API_VERSIONS: i16 = 18;

@@ -3,14 +3,14 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aftercommit_core::{Concern, Severity};
-use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_end_to_end::products::{self, Product};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
 use tempfile::NamedTempFile;
+use test_servers::services::kafka::{Node, NodeOptions};
 use tokio::task::block_in_place;
 use url::Url;
-use xtask::services::kafka::{Node, NodeOptions};
 
 use super::fixture::{Shop, consumer};
 use super::proxies::{self, Refusal};
@@ -63,7 +63,7 @@ async fn urls(product: Product) -> Urls {
     match product {
         Product::Kafka => return on_kafka().await,
         Product::Pulsar => {
-            let api = port(&xtask::services::pulsar::admin_url().unwrap());
+            let api = port(&test_servers::services::pulsar::admin_url().unwrap());
             for status in STATUSES {
                 let proxy = proxies::http(api, "applied=true", status).await;
                 refusing.push(format!("{address}?admin=http://127.0.0.1:{proxy}"));
@@ -80,7 +80,7 @@ async fn urls(product: Product) -> Urls {
             }
         }
         _ => {
-            let api = xtask::services::rabbitmq::management_url().unwrap();
+            let api = test_servers::services::rabbitmq::management_url().unwrap();
             direct = managed_rabbitmq_url();
             for status in STATUSES {
                 let proxy = proxies::http(port(&api), "GET /api/", status).await;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use aftercommit::admin::status::Kind;
 use aftercommit_core::Severity;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use futures_util::future::join_all;
-use xtask::services;
+use test_servers::services;
 
 use super::fixture::{Shop, order};
 use crate::instance::Instance;

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
+use aftercommit_end_to_end::node;
+use aftercommit_end_to_end::products::Product;
 use aftercommit_inbox::Retention;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
-use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::products::Product;
 
 use super::fixture::{Shop, consumer, kafka_operator};
 

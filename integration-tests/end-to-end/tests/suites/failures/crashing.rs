@@ -3,9 +3,9 @@
 use std::process::Stdio;
 
 use aftercommit_core::{BoxError, Message};
-use aftercommit_integration_tests::crash_process::{ABORTING_ID, CRASH_LIMIT, subscription};
-use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::crash_process::{ABORTING_ID, CRASH_LIMIT, subscription};
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -62,7 +62,7 @@ fn start(setup: &Setup) -> Result<Child, BoxError> {
     let child = Command::new(env!("CARGO_BIN_EXE_crash_process"))
         .args([
             "aborting-consumer",
-            &xtask::services::postgres::url()?,
+            &test_servers::services::postgres::url()?,
             setup.database.schema(),
             &url,
             setup.name(),

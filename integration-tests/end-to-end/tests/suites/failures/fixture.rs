@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Message, Publisher, Subscription};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::products::{self, Product};
-use aftercommit_integration_tests::test_consumer::id;
-use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::time::timeout;
 
 use super::DEADLINE;
@@ -46,7 +46,7 @@ impl Setup {
         broker.declare(&subscription).await?;
         let publisher = broker.publisher().await?;
         let to = product.destination(&subscription);
-        let database = Database::create(&xtask::services::postgres::url()?, "failures").await;
+        let database = Database::create(&test_servers::services::postgres::url()?, "failures").await;
         Ok(Self { product, url, broker, publisher, subscription, to, database })
     }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::test_consumer::id;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Destination};
-use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::until::TIMEOUT;
 use lapin::options::QueueDeleteOptions;
 use lapin::{Connection, ConnectionProperties};
 use sqlx::Connection as _;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use test_servers::services::{kafka, pulsar, rocketmq};
 use tokio::task::spawn_blocking;
-use xtask::services::{kafka, pulsar, rocketmq};
 
 use super::fixture::Setup;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
-use aftercommit_integration_tests::test_consumer::id;
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use futures_util::future::{join, join_all};
 use test_support::kafka::server::NODES;
 use tokio::time::timeout;

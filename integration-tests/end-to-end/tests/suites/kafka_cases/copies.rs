@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header};
 use aftercommit_core::{HeaderValue, Message};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters, Letter, Replayed};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
 use serde_json::{Value, json};

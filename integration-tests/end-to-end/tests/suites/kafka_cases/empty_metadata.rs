@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, SettleError};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 
 use super::fixture::{SHORT_SESSION, Setup, ack, broker, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, Settled};
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 
 use super::fixture::{Setup, ack, config_at, start, start_killable, take};

@@ -9,16 +9,16 @@ use aftercommit_core::{
     BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, Source,
     Subscription, chain,
 };
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Killable, TestHandler, Tune};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Running;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Killable, TestHandler, Tune};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_kafka::Config;
 use futures_util::future::try_join_all;
+use test_servers::services::kafka::{Group, Lag, Operator};
 pub(crate) use test_support::broker::ack;
 use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use tokio::time::{Instant, timeout_at};
-use xtask::services::kafka::{Group, Lag, Operator};
 
 /// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::BoxError;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, config_at, ids, start, start_killable};

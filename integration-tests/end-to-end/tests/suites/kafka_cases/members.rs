@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use aftercommit_core::{Settled, SourceError};
-use aftercommit_inbox::ConsumerError;
-use aftercommit_integration_tests::test_consumer::{
+use aftercommit_end_to_end::test_consumer::{
     Step, TestHandler, database, id, outcomes, settlements, shut_down,
 };
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
+use aftercommit_inbox::ConsumerError;
 use aftercommit_kafka::{Assignor, Config};
 use tokio::time::timeout;
 

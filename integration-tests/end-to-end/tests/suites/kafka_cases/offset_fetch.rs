@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_kafka::Assignor;
 
 use super::fixture::{Setup, ack, config_at, ids, take};

@@ -1,8 +1,8 @@
 //! Offsets without deliverable records: compaction gaps, aborted transactions and transaction markers.
 
 use aftercommit_core::Settled;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use test_support::kafka::server::NODES;
 
 use super::fixture::{Setup, ack, ids, start, take, take_all};

@@ -1,9 +1,9 @@
 //! Records without ids, identified by their position.
 
 use aftercommit_core::{IdPolicy, Message};
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use futures_util::future::try_join_all;
 use tokio::process::Command;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::{Delivery, Settled, Source};
-use aftercommit_integration_tests::test_consumer::id;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::time::timeout;
 
 use super::fixture::{QUIET, Setup, ack, broker, take};

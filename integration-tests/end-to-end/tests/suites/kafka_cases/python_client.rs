@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use aftercommit_core::BoxError;
-use aftercommit_integration_tests::foreign::run_steps;
+use aftercommit_end_to_end::foreign::run_steps;
 use serde_json::{Value, json};
 
 use super::fixture::Setup;
@@ -31,6 +31,6 @@ pub(crate) fn read(topic: &str) -> Value {
 
 /// Runs the steps and returns the records of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let python = Command::new(xtask::python::with_confluent_kafka()?);
+    let python = Command::new(test_servers::python::with_confluent_kafka()?);
     run_steps(python, "kafka_steps.py", &setup.server.bootstrap(), steps).await
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use serde_json::{Value, json};
 use test_support::kafka::server::NODES;
 use tokio::sync::Semaphore;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{SettleError, Settled};
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::sync::Semaphore;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use aftercommit_integration_tests::until::until_true;
+use aftercommit_end_to_end::until::until_true;
 
 /// The number of source threads for a topic.
 pub(crate) fn of(topic: &str) -> usize {

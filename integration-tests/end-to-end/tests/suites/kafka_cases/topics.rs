@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Broker, BrokerError, Settled};
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::Config;
 
 use super::fixture::{SHORT_SESSION, Setup, ack, broker, ids, proxied_config, start, take, take_all};

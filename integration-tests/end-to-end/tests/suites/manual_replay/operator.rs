@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use aftercommit_integration_tests::foreign::Script;
-use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_end_to_end::foreign::Script;
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::until::TIMEOUT;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use test_servers::python;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use xtask::python;
 
 pub(crate) struct Operator {
     product: Product,
@@ -132,7 +132,7 @@ impl Observed {
         assert_eq!(found.len(), self.diagnostics.len(), "duplicate headers: {:?}", self.diagnostics);
         let order = self.first_failed_at().cmp(&self.last_failed_at());
         assert_eq!(order.is_lt(), failed.attempts > 1, "{self:?}");
-        let docs = include_str!("../../../../docs/reference/broker-dead-letters.md");
+        let docs = include_str!("../../../../../docs/reference/broker-dead-letters.md");
         let unknown: BTreeSet<_> =
             found.keys().filter(|name| !docs.contains(&format!("`aftercommit-{name}`"))).collect();
         assert!(unknown.is_empty(), "not in the docs: {unknown:?}");

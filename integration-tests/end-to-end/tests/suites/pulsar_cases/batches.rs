@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start, start_killable};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 use test_support::pulsar::server::NODES;
 

@@ -1,7 +1,7 @@
 //! On every subscription type, a failing message follows the consumer's backoff and attempt limit while others proceed.
 
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
-use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_pulsar::SubscriptionType;
 
 use super::fixture::{BACKOFF, Setup, id_of, start};

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Broker, Destination, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::test_consumer::{Killable, TestHandler, Tune};
+use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Running;
-use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::test_consumer::{Killable, TestHandler, Tune};
-use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_pulsar::Config;
 use futures_util::future::try_join_all;
+use test_servers::services::pulsar::{Backlog, Operator};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, route_url, with_long_timeouts};
 use tokio::time::{Instant, sleep};
-use xtask::services::pulsar::{Backlog, Operator};
 
 /// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
@@ -74,7 +74,7 @@ impl Setup {
 
     pub(crate) async fn operate<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&Operator, &str) -> xtask::Result<T> + Send + 'static,
+        act: impl FnOnce(&Operator, &str) -> test_servers::Result<T> + Send + 'static,
     ) -> Result<T, BoxError> {
         let topic = self.topic.clone();
         self.server.operate(move |operator| act(operator, &topic)).await

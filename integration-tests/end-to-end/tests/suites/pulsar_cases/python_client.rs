@@ -1,7 +1,7 @@
 //! An independent client: Python's `pulsar-client`.
 
 use aftercommit_core::BoxError;
-use aftercommit_integration_tests::foreign::run_steps;
+use aftercommit_end_to_end::foreign::run_steps;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -46,6 +46,6 @@ pub(crate) fn property<'a>(read: &'a Value, name: &str) -> Option<&'a str> {
 
 /// Runs the steps and returns the messages of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let (python, url) = (xtask::python::with_pulsar_client()?, setup.server.url());
+    let (python, url) = (test_servers::python::with_pulsar_client()?, setup.server.url());
     run_steps(python, "pulsar_steps.py", url.split('?').next().unwrap_or(&url), steps).await
 }

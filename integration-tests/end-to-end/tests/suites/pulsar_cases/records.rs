@@ -1,11 +1,11 @@
 //! Ids and bodies as other clients write them.
 
 use aftercommit_core::Message;
+use aftercommit_end_to_end::database::effect;
+use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
+use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
-use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
-use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
 use sqlx::postgres::PgConnection;

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn docker_has_the_same_settings() {
-        let compose = include_str!("../../../../docker/kafka/compose.yaml").replace('"', "");
+        let compose = include_str!("../../../../../docker/kafka/compose.yaml").replace('"', "");
         for setting in COMMON.lines() {
             let (name, value) = setting.split_once('=').unwrap();
             let variable = format!("KAFKA_{}: {value}\n", name.to_uppercase().replace('.', "_"));

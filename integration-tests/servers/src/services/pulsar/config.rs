@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn docker_has_the_same_settings() {
-        let compose = include_str!("../../../../docker/pulsar/compose.yaml").replace('"', "");
+        let compose = include_str!("../../../../../docker/pulsar/compose.yaml").replace('"', "");
         for setting in COMMON.lines() {
             let (name, value) = setting.split_once('=').unwrap();
             let variable = format!("PULSAR_PREFIX_{name}: {value}\n");

@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use xtask::services::kafka::{Node, NodeOptions};
+use test_servers::services::kafka::{Node, NodeOptions};
 
 use super::{TIMEOUT, client, start_operator, until};
 use crate::lifetime::{ChildTest, check_drop, check_freeze, is_running};

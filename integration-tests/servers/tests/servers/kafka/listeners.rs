@@ -1,6 +1,6 @@
 use std::net::TcpListener;
 
-use xtask::services::kafka::{Node, NodeOptions, Security, User};
+use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 
 use super::client::python;
 
@@ -85,7 +85,7 @@ fn credentials_and_certificates_are_verified() {
 }
 
 /// Logs in with Kafka's own client, because SCRAM fails in Debian's Python client (librdkafka 2.0).
-fn scram(node: &Node, mechanism: &str, password: &str) -> xtask::Result<String> {
+fn scram(node: &Node, mechanism: &str, password: &str) -> test_servers::Result<String> {
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
     let settings = format!(
         "security.protocol=SASL_SSL\nsasl.mechanism={mechanism}\n\

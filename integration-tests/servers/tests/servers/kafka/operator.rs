@@ -1,4 +1,4 @@
-use xtask::services::kafka::{Ends, Node, NodeOptions, Operator};
+use test_servers::services::kafka::{Ends, Node, NodeOptions, Operator};
 
 use super::client::{offsets, python, send};
 use super::{start_operator, until};

@@ -1,7 +1,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
+use test_servers::services::pulsar::{Node, NodeOptions, Operator, Start};
 
 use super::client::Client;
 use super::{TIMEOUT, until};

@@ -1,6 +1,6 @@
 use std::net::TcpListener;
 
-use xtask::services::pulsar::{Node, NodeOptions};
+use test_servers::services::pulsar::{Node, NodeOptions};
 
 use super::client::Client;
 

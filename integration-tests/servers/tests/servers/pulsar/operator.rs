@@ -1,5 +1,5 @@
 use serde_json::{Value, json};
-use xtask::services::pulsar::{Backlog, Node, NodeOptions, Operator, Start};
+use test_servers::services::pulsar::{Backlog, Node, NodeOptions, Operator, Start};
 
 use super::client::Client;
 use super::until;

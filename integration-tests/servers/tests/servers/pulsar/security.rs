@@ -1,6 +1,6 @@
 use std::process::{Command, Stdio};
 
-use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
+use test_servers::services::pulsar::{Node, NodeOptions, Operator, Start};
 
 use super::client::{CONNECTED, Client, ERROR};
 

@@ -12,7 +12,7 @@ use aftercommit_sql::{MySqlOutbox, MySqlOutboxOptions};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::mysql::{MySqlPool, MySqlPoolOptions, MySqlRow};
-use xtask::services::mysql::Flavor;
+use test_servers::services::mysql::Flavor;
 
 use super::super::writer::{Open, Plain};
 use super::{Sandbox, store_with};

@@ -23,7 +23,7 @@ pub struct Fixture;
 #[async_trait]
 impl OutboxFixture<PgOutbox> for Fixture {
     async fn sandbox(&self, _test: &str) -> Result<Arc<dyn OutboxSandbox<PgOutbox>>, BoxError> {
-        let sandbox = Sandbox::new(&xtask::services::postgres::url()?).await?;
+        let sandbox = Sandbox::new(&test_servers::services::postgres::url()?).await?;
         sandbox.store_at(sandbox.server(), 1, sandbox.options()).await?.migrate().await?;
         let pool = PgPoolOptions::new().max_connections(60).connect_lazy_with(sandbox.server());
         Ok(Arc::new(OutboxTables { sandbox, pool, zone: AtomicUsize::new(0) }))

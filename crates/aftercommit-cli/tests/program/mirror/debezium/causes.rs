@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::{Value, json};
-use xtask::services::{connect, kafka, postgres};
+use test_servers::services::{connect, kafka, postgres};
 
 use crate::database::Database;
 use crate::mirror::{consume, count};

@@ -1,6 +1,6 @@
 //! The copy of one table, and the instances of its mirror.
 
-use xtask::services::kafka;
+use test_servers::services::kafka;
 
 use crate::database::Database;
 use crate::mirror::{consume, count, database, differences, example, is_paused_for, rows};

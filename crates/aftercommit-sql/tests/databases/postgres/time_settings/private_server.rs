@@ -4,7 +4,7 @@ use aftercommit_core::chain;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_sql::{PgInbox, postgres_server};
 use sqlx::postgres::{PgPoolOptions, PgSslMode};
-use xtask::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
+use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
 
 use super::{GERMAN, enabled, expect_in_handlers, settings_at, store_settings};
 
