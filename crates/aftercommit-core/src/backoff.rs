@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn delay_stays_between_half_the_first_and_the_maximum() {
-        let (first, max) = (Duration::from_millis(10), Duration::from_secs(1));
+        let first = Duration::from_millis(10);
+        let max = Duration::from_secs(1);
         for step in [0, 1, 5, 40, u32::MAX] {
             let delay = delay(step, first, max);
             assert!(delay >= first / 2 && delay <= max, "step {step}: {delay:?}");

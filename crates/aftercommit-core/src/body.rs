@@ -33,7 +33,9 @@ fn from_utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {
 /// Whether JSON text nests deeper than [`MAX_JSON_DEPTH`]. Use it to explain why decoding failed.
 #[must_use]
 pub fn is_too_deep(json: &[u8]) -> bool {
-    let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in json {
         match (in_string, byte) {
             (true, _) if is_escaped => is_escaped = false,

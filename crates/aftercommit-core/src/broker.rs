@@ -408,7 +408,8 @@ mod tests {
 
     #[test]
     fn retention_is_refused_only_if_downtime_can_redeliver_pruned_messages() {
-        let (day, week) = (Duration::from_hours(24), Duration::from_hours(7 * 24));
+        let day = Duration::from_hours(24);
+        let week = Duration::from_hours(7 * 24);
         let find = |inbox, kept| Finding::replay_after_downtime("topic t", inbox, kept, week);
         assert_eq!([find(day, day), find(day, week), find(week, 2 * week)], [None, None, None]);
         let finding = find(week, 30 * day).unwrap();

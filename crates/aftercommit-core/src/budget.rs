@@ -72,7 +72,8 @@ impl Budget {
     /// not lock the source's state, because it runs wherever a [`Charge`] is dropped.
     #[must_use]
     pub fn new(bytes: Option<usize>, on_room: impl Fn() + Send + Sync + 'static) -> Self {
-        let (delivered, read_ahead) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let delivered = AtomicUsize::new(0);
+        let read_ahead = AtomicUsize::new(0);
         Self(Arc::new(Shared {
             bytes,
             delivered,

@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn cutoff_excludes_downtime_and_respects_the_retention() {
-        let (now, day) = (OffsetDateTime::now_utc(), Duration::from_hours(24));
+        let now = OffsetDateTime::now_utc();
+        let day = Duration::from_hours(24);
         let empty = Summary::new("billing".to_owned(), now);
         assert_eq!(empty.cutoff(day), None);
         let stopped = Summary { newest: Some(now - 8 * day), ..empty };

@@ -260,7 +260,9 @@ pub(crate) struct Receipts(Box<Check>);
 impl Receipts {
     pub(crate) fn new<S: InboxStore>(store: Arc<S>, consumer: ConsumerName, stop: CancellationToken) -> Self {
         Self(Box::new(move |members| {
-            let (store, consumer, stop) = (Arc::clone(&store), consumer.clone(), stop.clone());
+            let store = Arc::clone(&store);
+            let consumer = consumer.clone();
+            let stop = stop.clone();
             Box::pin(async move {
                 let stopped = || StoreError::new(Fault::Unavailable, "the consumer is stopping");
                 let mut session = stop.run_until_cancelled(store.open()).await.ok_or_else(stopped)??;
@@ -328,7 +330,8 @@ pub(crate) async fn remove_ambiguous<S: InboxStore>(
         .await
         .unwrap_or_else(|| vec![Finding::Release(Redelivery::Now); ids.len()]);
     let findings = HashMap::<_, _>::from_iter(ids.into_iter().zip(findings));
-    let (mut ambiguous, mut released) = (Vec::new(), Vec::new());
+    let mut ambiguous = Vec::new();
+    let mut released = Vec::new();
     for (job, _) in decided {
         for delivery in std::mem::take(&mut job.deliveries) {
             match findings.get(&delivery.id()) {

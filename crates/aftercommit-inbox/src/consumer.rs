@@ -137,7 +137,8 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     fn with(store: S, handler: AnyHandler<S>) -> Self {
-        let (mode, settings) = (Arc::new(Mode::Transactional(handler)), Settings::default());
+        let mode = Arc::new(Mode::Transactional(handler));
+        let settings = Settings::default();
         Self { store: Arc::new(store), mode, retention: None, settings, on_dead_letter: None }
     }
 

@@ -29,7 +29,8 @@ pub(crate) struct Converted {
 }
 
 pub(crate) fn convert(delivery: &Delivery, settings: &Settings, consumer: &ConsumerName) -> Converted {
-    let (mut message, converters) = (Arc::clone(&delivery.message), &settings.hooks.converters);
+    let mut message = Arc::clone(&delivery.message);
+    let converters = &settings.hooks.converters;
     if converters.is_empty() || settings.check_body(&message).is_err() {
         return Converted { message, error: None };
     }
@@ -99,7 +100,8 @@ mod tests {
     #[test]
     fn long_derived_keys_are_bounded_and_stay_distinct() {
         let ordering_key = |derived: &str, own: Option<&str>| {
-            let (mut settings, mut delivery) = (Settings::default(), delivery("1", own));
+            let mut settings = Settings::default();
+            let mut delivery = delivery("1", own);
             let derived = Bytes::from(derived.to_owned());
             settings.hooks.key = Some(Arc::new(move |_| Some(derived.clone())));
             set_ordering_key(&mut delivery, &settings, &ConsumerName::new("billing").unwrap());

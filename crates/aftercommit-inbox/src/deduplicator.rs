@@ -101,7 +101,8 @@ impl<S: InboxStore> Shared<S> {
         // Copies of a slow message wait without a connection, so that they do not delay other ids.
         let _turn = timeout(remaining(), self.in_flight.enter(id)).await.map_err(expired)?;
         let queue = async {
-            let (permit, mut lane) = (self.lanes.acquire().await, self.sessions.for_lane());
+            let permit = self.lanes.acquire().await;
+            let mut lane = self.sessions.for_lane();
             let idle = lane.take().await;
             (permit, lane, idle)
         };

@@ -67,7 +67,8 @@ mod tests {
     #[tokio::test]
     async fn evidence_of_another_delivery_settles_nothing() {
         let connection = Connection::default();
-        let (one, other) = (connection.delivery("1", "k"), connection.delivery("1", "k"));
+        let one = connection.delivery("1", "k");
+        let other = connection.delivery("1", "k");
         let evidence = Evidence::new(&other, EvidenceKind::Committed);
         assert!(matches!(settle(one, evidence).await, Err(SettleError::Lost { .. })));
         assert!(!connection.has_acked());

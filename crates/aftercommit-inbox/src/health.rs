@@ -169,7 +169,8 @@ impl SubscriptionHealth {
         if complaints.is_empty() && self.stop.is_cancelled() {
             complaints.push(HealthIssue { part: "consumer", reason: "shutting down".into() });
         }
-        let (is_pausing, status) = (self.pause.any(), self.status());
+        let is_pausing = self.pause.any();
+        let status = self.status();
         let run = status.run.as_ref().filter(|_| !is_pausing);
         let signals = run.iter().flat_map(|run| &run.signals).chain(&self.signals);
         complaints.extend(signals.filter_map(HealthIssue::of));

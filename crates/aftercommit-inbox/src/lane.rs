@@ -182,7 +182,8 @@ impl<S: InboxStore> Lane<S> {
     /// Waits without looking stuck or keeping a connection. Returns `None` if the lane is stopping or the jobs are lost.
     async fn wait<T>(&mut self, jobs: &[Job], until: impl Future<Output = T>) -> Option<T> {
         self.connection.release().await;
-        let (mut until, stop) = (std::pin::pin!(until), self.connection.stop());
+        let mut until = std::pin::pin!(until);
+        let stop = self.connection.stop();
         while jobs.iter().any(|job| job.has_effect || !job.is_lost()) {
             self.connection.busy.touch();
             if let Ok(result) = stop.run_until_cancelled(timeout(CHECK_INTERVAL, &mut until)).await? {

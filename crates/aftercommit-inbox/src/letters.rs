@@ -88,7 +88,8 @@ impl DeadLetters {
     /// ignored.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
-        let (retention, idle_timeout) = (DEFAULT_RETENTION, Duration::from_secs(1));
+        let retention = DEFAULT_RETENTION;
+        let idle_timeout = Duration::from_secs(1);
         Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: u16::MAX }
     }
 

@@ -37,7 +37,8 @@ pub(crate) struct Ticks(pub(crate) Arc<OnceLock<Instant>>);
 
 impl Ticks {
     pub(crate) fn next(&self, period: Duration) -> Instant {
-        let (first, now) = (*self.0.get_or_init(Instant::now), Instant::now());
+        let first = *self.0.get_or_init(Instant::now);
+        let now = Instant::now();
         now + period - Duration::from_nanos_u128((now - first).as_nanos() % period.as_nanos())
     }
 }
@@ -65,7 +66,9 @@ pub(crate) struct Maintenance {
 impl Maintenance {
     /// Returns the tasks that report to the database once more when the subscription has ended.
     pub(crate) fn spawn(mut self) -> TaskTracker {
-        let (advisor, this, reports) = (self.advisor.take(), Arc::new(self), TaskTracker::new());
+        let advisor = self.advisor.take();
+        let this = Arc::new(self);
+        let reports = TaskTracker::new();
         spawn(Arc::clone(&this).count_stored_messages());
         spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).measure_lag(advisor)));
         spawn(Arc::clone(&this).recheck_topology());

@@ -212,7 +212,8 @@ impl Metrics {
 
 /// A gauge that names the source, because one consumer's subscriptions would overwrite each other's values.
 pub(crate) fn source_gauge(name: &'static str, subscription: &Subscription, product: &'static str) -> Gauge {
-    let (consumer, source) = (subscription.consumer.to_string(), subscription.source.clone());
+    let consumer = subscription.consumer.to_string();
+    let source = subscription.source.clone();
     gauge!(name, "consumer" => consumer, "product" => product, "source" => source)
 }
 

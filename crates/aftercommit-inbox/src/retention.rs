@@ -139,7 +139,8 @@ impl Retention {
     /// # Errors
     /// [`ConfigError`] if it does not exceed the retry delays, or exceeds [`MAX_AGE`].
     pub fn apply_to(&self, subscription: &mut Subscription) -> Result<(), ConfigError> {
-        let (age, retries) = (self.age, subscription.retry.longest());
+        let age = self.age;
+        let retries = subscription.retry.longest();
         if age <= retries {
             let reason = format!(
                 "{age:?} does not exceed the retry delays, {retries:?} in total, so a retried copy could be handled twice; \

@@ -87,7 +87,8 @@ impl Settler {
     pub(crate) fn new(deps: Dependencies) -> Self {
         let dead_letter = deps.broker.dead_letter(&deps.subscription);
         let [dead_letter_gate, tier_gate] = COPY_PARTS.map(Gate::new);
-        let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
+        let tasks = TaskTracker::new();
+        let lingering = Mutex::default();
         let dead_lettering = TaskTracker::new();
         dead_lettering.close();
         Self { deps, dead_letter, tasks, dead_lettering, dead_letter_gate, tier_gate, lingering }
@@ -298,7 +299,8 @@ impl Settler {
                     stuck.get_or_insert_with(|| gate.pause(&reason));
                 }
             }
-            let (initial, max) = (Duration::from_millis(200), Duration::from_secs(30));
+            let initial = Duration::from_millis(200);
+            let max = Duration::from_secs(30);
             let wait = tokio::time::sleep(backoff::delay(step, initial, max));
             step += 1;
             if self.deps.stop.run_until_cancelled(wait).await.is_none() {

@@ -75,7 +75,8 @@ pub(crate) fn dispatch(lanes: usize) -> Dispatch {
 }
 
 pub(crate) fn dispatch_counting_lost(lanes: usize, lost: Counter) -> Dispatch {
-    let (subscription, now) = (Subscription::new("billing", "orders").unwrap(), Instant::now());
+    let subscription = Subscription::new("billing", "orders").unwrap();
+    let now = Instant::now();
     let breaker = Breaker::new(Settings::default(), &subscription, "any", now);
     let mut metrics = Metrics::new(&subscription.consumer, "any");
     Arc::get_mut(&mut metrics).unwrap().lost = lost;

@@ -107,7 +107,8 @@ impl<S: OutboxStore> Lane<S> {
             return Ok(0);
         }
         self.batches.drain_to(MAX_IN_FLIGHT_BATCHES - 1).await;
-        let (sender, stop) = (Arc::clone(&self.sender), self.store.stop.clone());
+        let sender = Arc::clone(&self.sender);
+        let stop = self.store.stop.clone();
         let Some(permit) = stop.run_until_cancelled(sender.permit()).await else { return Ok(0) };
         self.refresh_stalled();
         let limit = if permit.is_isolated() { 1 } else { self.batch_size };
@@ -122,7 +123,8 @@ impl<S: OutboxStore> Lane<S> {
             }
             return Ok(0);
         }
-        let (started, count) = (Instant::now(), events.len());
+        let started = Instant::now();
+        let count = events.len();
         let batch = InFlightBatch {
             store: self.store.clone(),
             sender,

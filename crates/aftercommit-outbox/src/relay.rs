@@ -311,14 +311,19 @@ impl<S: OutboxStore> Relay<S> {
         let sender = sender.allow_unroutable(settings.allowed_unroutable.clone(), metrics.unroutable());
         let sender = Arc::new(sender.topic_prefix(prefix.clone()));
         let signal = Signal::up("database");
-        let (stop, wake) = (CancellationToken::new(), Arc::new(Notify::new()));
+        let stop = CancellationToken::new();
+        let wake = Arc::new(Notify::new());
         let mut signals = vec![signal.clone(), sender.signal()];
-        let (lease, cannot_claim) = (settings.lease, Arc::default());
+        let lease = settings.lease;
+        let cannot_claim = Arc::default();
         let store = RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease, cannot_claim };
-        let (relay, settings) = (uuid::Uuid::new_v4().simple(), Arc::new(settings));
-        let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
+        let relay = uuid::Uuid::new_v4().simple();
+        let settings = Arc::new(settings);
+        let rescan = RescanSignal::default();
+        let refusals = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
-        let (mut routes, mut prune_limit) = (None, None);
+        let mut routes = None;
+        let mut prune_limit = None;
         if !consumers.is_empty() {
             let mut route_check = RouteCheck::new(
                 Arc::clone(&broker),
@@ -371,8 +376,10 @@ impl<S: OutboxStore> Relay<S> {
             StalledLane { broker: Arc::clone(&broker), sender: Arc::clone(&sender), lane: stalled_lane }
                 .run(),
         );
-        let (every, retention) = (settings.check_every, settings.retention);
-        let (scheduled, reported) = (Signal::up("scheduled events"), Arc::new(signals.clone().into()));
+        let every = settings.check_every;
+        let retention = settings.retention;
+        let scheduled = Signal::up("scheduled events");
+        let reported = Arc::new(signals.clone().into());
         let heartbeats = Heartbeats {
             store: Arc::clone(&store.inner),
             id: format!("{}:{relay}", process_name()),
@@ -401,7 +408,8 @@ impl<S: OutboxStore> Relay<S> {
         broker: Arc<dyn Broker>,
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), RelayError> {
-        let (mut until, mut start) = (pin!(until), pin!(self.start(broker)));
+        let mut until = pin!(until);
+        let mut start = pin!(self.start(broker));
         // Polled during the startup too, because a signal is lost until its future has been polled.
         tokio::select! {
             biased;

@@ -296,7 +296,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn publishes_respect_the_in_flight_limit_and_the_lease() {
-        let (slow, publish_timeout) = (Slow::default(), Duration::from_secs(5));
+        let slow = Slow::default();
+        let publish_timeout = Duration::from_secs(5);
         let sender = Sender::new("any", Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
         // Ten per second; the last ones that the lease covers start after five seconds.
@@ -318,9 +319,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn renewal_lets_no_event_overtake_a_skipped_one() {
-        let (second, is_over) = (Duration::from_secs(1), AtomicBool::new(false));
+        let second = Duration::from_secs(1);
+        let is_over = AtomicBool::new(false);
         let sender = Sender::new("any", Box::new(Slow::default()), 5 * second, 10);
-        let (events, lease, progress) = (run(2).0, Lease::begin(5 * second), Progress::default());
+        let events = run(2).0;
+        let lease = Lease::begin(5 * second);
+        let progress = Progress::default();
         tokio::time::advance(second).await;
         assert!(sender.publish(&events[0], &lease, &is_over, &progress, &|| {}).await.0.is_none());
         lease.renewed_at(second);

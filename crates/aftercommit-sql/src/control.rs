@@ -49,7 +49,8 @@ impl ControlTables {
         }));
         let consumers = list(latest.keys().map(|[consumer, ..]| consumer));
         let changes = list(STATUS.map(|column| format!("{column} = {}", dialect.inserted(column))));
-        let (columns, expired) = (list(STATUS), clock.ago(Instance::EXPIRES_AFTER));
+        let columns = list(STATUS);
+        let expired = clock.ago(Instance::EXPIRES_AFTER);
         let sql = format!(
             "DELETE FROM {{instances}} WHERE consumer_name IN ({consumers}) AND seen_at < {expired}; \
              INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at) VALUES {rows} {} {changes}",
@@ -67,7 +68,8 @@ impl ControlTables {
     }
 
     pub(crate) fn select_instances(&self, consumer: Option<&ConsumerName>) -> String {
-        let (clock, selected) = (&self.0.dialect().clock, self.of(consumer));
+        let clock = &self.0.dialect().clock;
+        let selected = self.of(consumer);
         let times = ["last_error_at", "started_at", "seen_at"].map(clock.micros_of).join(", ");
         let [overdue, expired] =
             [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
@@ -190,7 +192,8 @@ impl ConsumerControl for ControlTables {
     ) -> Result<(), StoreError> {
         let dialect = self.0.dialect();
         let [consumer, source] = [consumer.as_str(), source].map(dialect.text);
-        let (began, on_duplicate) = (dialect.clock.ago(age), dialect.on_duplicate("consumer_name, source"));
+        let began = dialect.clock.ago(age);
+        let on_duplicate = dialect.on_duplicate("consumer_name, source");
         // A time in the future is replaced, so that a clock that was set back does not hide an outage.
         let sql = format!(
             "INSERT INTO {{successes}} (consumer_name, source, began_at) VALUES ({consumer}, {source}, {began}) {on_duplicate} \

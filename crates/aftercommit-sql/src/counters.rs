@@ -80,7 +80,8 @@ pub(crate) async fn record_start(
     id: &MessageId,
 ) -> Result<u32, StoreError> {
     let dialect = db.dialect();
-    let (now, row) = (dialect.clock.now, dialect.of_messages(consumer, &[id]));
+    let now = dialect.clock.now;
+    let row = dialect.of_messages(consumer, &[id]);
     let is_new = format!("(SELECT {} FROM {{messages}} WHERE {row}) IS NULL", dialect.record());
     let sql = format!(
         "INSERT INTO {{attempts}} ({KEY}, starts, last_failed_at) SELECT {}, 1, {now} FROM (SELECT 1) AS one WHERE {is_new} \

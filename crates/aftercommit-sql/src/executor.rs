@@ -70,7 +70,8 @@ pub(crate) trait Database: Send + Sync {
         if self.allows(table, privileges).await? {
             return Ok(());
         }
-        let (name, privileges) = (plain_name(table), privileges.join(", "));
+        let name = plain_name(table);
+        let privileges = privileges.join(", ");
         let what = format!(
             "table {name} is missing or not accessible; run migrate(), and on a database server grant {privileges} on it"
         );

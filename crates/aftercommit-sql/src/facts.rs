@@ -34,7 +34,8 @@ impl FactStore for ControlTables {
 
     async fn record_conditions(&self, instance: &Instance) -> Result<(), StoreError> {
         let dialect @ Dialect { clock, text, .. } = self.0.dialect();
-        let (key, conditions) = (self.key(instance), text(&conditions::encode(&instance.conditions)));
+        let key = self.key(instance);
+        let conditions = text(&conditions::encode(&instance.conditions));
         let sql = format!(
             "DELETE FROM {{conditions}} WHERE consumer_name = {} AND seen_at < {}; \
              INSERT INTO {{conditions}} (consumer_name, source, instance, conditions, seen_at) VALUES ({}, {conditions}, {now}) \
@@ -123,7 +124,8 @@ impl ControlTables {
 pub(crate) async fn record_relay(db: &dyn Database, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
     let dialect @ Dialect { clock, text, .. } = db.dialect();
     let [id, conditions] = [&*heartbeat.id, &conditions::encode_relay(heartbeat)].map(text);
-    let (now, has_stopped) = (clock.now, heartbeat.has_stopped);
+    let now = clock.now;
+    let has_stopped = heartbeat.has_stopped;
     let sql = format!(
         "DELETE FROM {{relays}} WHERE seen_at < {}; \
          INSERT INTO {{relays}} (instance, conditions, has_stopped, started_at, seen_at) \

@@ -89,7 +89,9 @@ impl FailureStore for FailureTables {
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {
         const CALL: &str = "scheduling early events";
         let dialect @ Dialect { clock, for_update_skip_locked, .. } = self.db.dialect();
-        let (now, in_scope, by_key) = (clock.now, in_scope(dialect, scope), dialect.using("PRIMARY"));
+        let now = clock.now;
+        let in_scope = in_scope(dialect, scope);
+        let by_key = dialect.using("PRIMARY");
         let ready = format!(
             "SELECT key_id FROM {{failure_keys}} AS k WHERE {in_scope} AND aggregate_id IS NOT NULL AND owner IS NULL \
              AND due_at > {now} AND next_sequence - 1 <= {LAST_APPLIED} LIMIT 10000"
@@ -115,7 +117,8 @@ impl FailureStore for FailureTables {
 
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
         let Dialect { clock, text, .. } = self.db.dialect();
-        let (consumer, overdue) = (text(consumer.as_str()), clock.micros_between("min(due_at)", clock.now));
+        let consumer = text(consumer.as_str());
+        let overdue = clock.micros_between("min(due_at)", clock.now);
         // The first part reads only an index, so the second subtracts the placeholders.
         let sql = format!(
             "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \

@@ -16,13 +16,15 @@ const CONSUMERS_PER_REQUEST: usize = 200;
 
 /// One row for each inbox record, unfinished message and archived record.
 fn states(dialect: &Dialect) -> String {
-    let (now, record) = (dialect.clock.now, dialect.record());
+    let now = dialect.clock.now;
+    let record = dialect.record();
     let lacks = |table: &str| {
         format!(
             "NOT EXISTS (SELECT 1 FROM {table} AS o WHERE o.consumer_name = t.consumer_name AND o.message_id = t.message_id)"
         )
     };
-    let (is_not_done, has_no_lease) = (lacks("{messages}"), lacks("{leases}"));
+    let is_not_done = lacks("{messages}");
+    let has_no_lease = lacks("{leases}");
     format!(
         "SELECT consumer_name, message_id, CASE WHEN {record} IS NULL THEN 'unfinished' ELSE 'done' END AS state, processed_at AS at \
          FROM {{messages}} \
@@ -49,7 +51,8 @@ fn list_sql(dialect: &Dialect, of_consumers: String, filter: &InboxFilter, limit
         filter.newer_than.map(|age| format!("at >= {}", clock.ago(age))),
     ];
     let conditions = conditions.into_iter().flatten().collect::<Vec<_>>().join(" AND ");
-    let (states, limit) = (states(dialect), i64::try_from(limit).unwrap_or(i64::MAX));
+    let states = states(dialect);
+    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let joins = [("{leases}", "l"), ("{attempts}", "a")].map(|(table, t)| {
         format!(
             "LEFT JOIN {table} AS {t} ON {t}.consumer_name = e.consumer_name AND {t}.message_id = e.message_id \
@@ -87,7 +90,8 @@ pub(crate) async fn list(
 }
 
 fn entry(row: &Row) -> InboxEntry {
-    let (mut entry, text) = (InboxEntry::default(), |column| row.text(column).map(str::to_owned));
+    let mut entry = InboxEntry::default();
+    let text = |column| row.text(column).map(str::to_owned);
     (entry.consumer, entry.id, entry.at) = (row.string(0), row.string(1), row.time(3));
     entry.state =
         State::ALL.iter().copied().find(|state| row.text(2) == Some(state.as_str())).unwrap_or_default();
@@ -99,8 +103,9 @@ fn entry(row: &Row) -> InboxEntry {
 }
 
 fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
-    let (now, states, condition) =
-        (dialect.clock.now, states(dialect), equals(dialect, "consumer_name", consumer));
+    let now = dialect.clock.now;
+    let states = states(dialect);
+    let condition = equals(dialect, "consumer_name", consumer);
     let millis = dialect.to_integer("round(r.retention_seconds * 1000)");
     let counts = ["done", "processing", "unfinished", "archived"]
         .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
@@ -159,7 +164,8 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
             Vec::from_iter(tables.iter().map(next)).join(" UNION ALL ")
         )
     };
-    let (dialect, mut names) = (db.dialect(), Vec::<String>::new());
+    let dialect = db.dialect();
+    let mut names = Vec::<String>::new();
     loop {
         let last = (dialect.text)(names.last().map_or("", String::as_str));
         // MySQL would scan the index in a recursive query, and for DISTINCT too while its statistics are out of date.
@@ -185,7 +191,8 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
 }
 
 pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
-    let (mut tables, mut access) = (TABLES.to_vec(), db.can_read_each(&["{messages}", "{failures}"]).await?);
+    let mut tables = TABLES.to_vec();
+    let mut access = db.can_read_each(&["{messages}", "{failures}"]).await?;
     // A consumer that has only stored messages matters only to the queries of those, which fail without the privilege.
     if matches!(access.pop(), Some(Ok(true))) {
         tables.push("{failures}");

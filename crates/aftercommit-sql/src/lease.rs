@@ -24,9 +24,11 @@ pub(crate) struct Statements {
 impl Statements {
     /// The texts still have the tables' placeholders. `renew` and `release` return a row if they changed the lease.
     pub(crate) fn new(clock: &Clock, rows: &str) -> Self {
-        let (now, end) = (clock.now, (clock.plus_seconds)("$4"));
+        let now = clock.now;
+        let end = (clock.plus_seconds)("$4");
         let wanted = wanted(rows);
-        let (record, lease) = (find("1", "messages"), |column: &str| find(column, "leases"));
+        let record = find("1", "messages");
+        let lease = |column: &str| find(column, "leases");
         let update = |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3");
         Self {
             // The second condition spares the callers that poll a live lease from locking its row.

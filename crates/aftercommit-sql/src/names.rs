@@ -89,7 +89,8 @@ impl Tables {
 
     /// Replaces `{messages}`, `{attempts}` and the other placeholders with the fields of the same names.
     pub(crate) fn fill(&self, sql: &str) -> String {
-        let (mut filled, mut parts) = (String::with_capacity(sql.len()), sql.split('{'));
+        let mut filled = String::with_capacity(sql.len());
+        let mut parts = sql.split('{');
         filled.extend(parts.next());
         for part in parts {
             let replaced = part.split_once('}').and_then(|(name, rest)| Some([self.field(name)?, rest]));

@@ -176,10 +176,12 @@ async fn list_by(
     limit: usize,
 ) -> Result<Vec<OutboxEntry>, StoreError> {
     const CALL: &str = "listing events";
-    let (matches, columns, limit) =
-        (matching(db.dialect(), filter), columns(db.dialect(), ENTRY), row_limit(limit));
+    let matches = matching(db.dialect(), filter);
+    let columns = columns(db.dialect(), ENTRY);
+    let limit = row_limit(limit);
     let all = union(filter, |subset| {
-        let (condition, order) = (subset.condition, order(subset));
+        let condition = subset.condition;
+        let order = order(subset);
         format!(
             "SELECT * FROM (SELECT {columns} FROM {{events}} WHERE {condition} AND {matches} {order} LIMIT {limit}) AS part"
         )
@@ -190,7 +192,8 @@ async fn list_by(
 pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError> {
     const CALL: &str = "reading an event";
     let names = format!("{ENTRY}, {MESSAGE}");
-    let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
+    let columns = columns(db.dialect(), &names);
+    let id = db.dialect().search_text(id);
     let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{events}} WHERE event_id = {id}")).await?;
     Ok(decode(CALL, &rows, &names, |row| Ok((entry(row)?, claimed(row)?.1.outgoing().message)))?.pop())
 }
@@ -202,8 +205,10 @@ pub(crate) async fn change(
     batch: &Batch,
 ) -> Result<Vec<OutboxEntry>, StoreError> {
     let call = if action == Action::Retry { "retrying events" } else { "discarding events" };
-    let (db, dialect) = (outbox.database(), outbox.database().dialect());
-    let (ids, columns) = (batch_ids(dialect, action, batch), columns(dialect, ENTRY));
+    let db = outbox.database();
+    let dialect = outbox.database().dialect();
+    let ids = batch_ids(dialect, action, batch);
+    let columns = columns(dialect, ENTRY);
     // The status is last, because MySQL assigns from left to right.
     let retry = format!(
         "UPDATE {{events}} {} SET next_attempt_at = CASE status WHEN 'failed' THEN {now} ELSE {}(next_attempt_at, {now}) END, \
@@ -255,7 +260,9 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
     };
     let status = if action == Action::DiscardPending { "status = 'pending'" } else { IDLE };
     let lock = if batch.dry_run { "" } else { dialect.for_update_skip_locked };
-    let (matches, after, limit) = (matching(dialect, &batch.filter), batch.after, row_limit(batch.most));
+    let matches = matching(dialect, &batch.filter);
+    let after = batch.after;
+    let limit = row_limit(batch.most);
     format!(
         "SELECT event_id FROM {{events}} WHERE {condition} AND {status} AND {matches} AND {position} > {after} \
          ORDER BY {position} LIMIT {limit} {lock}"
@@ -263,7 +270,9 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
 }
 
 pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
-    let (matches, age, next) = (matching(db.dialect(), filter), age(db.dialect()), unpublished(">"));
+    let matches = matching(db.dialect(), filter);
+    let age = age(db.dialect());
+    let next = unpublished(">");
     let all = union(filter, |Subset { condition, .. }| {
         format!(
             "SELECT destination, status, attempts, {age} AS age, CASE WHEN status = 'failed' AND {next} IS NOT NULL \

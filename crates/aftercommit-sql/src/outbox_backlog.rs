@@ -11,10 +11,11 @@ use crate::executor::{Database, Dialect, Row};
 /// A postponed event has waited since it occurred. Those that were refused most often are due last, so a sample from that end finds
 /// them. One that was never claimed is only delayed by its producer.
 pub(crate) fn of_events(dialect: &Dialect) -> String {
-    let (clock, now) = (&dialect.clock, dialect.clock.now);
+    let clock = &dialect.clock;
+    let now = dialect.clock.now;
     let [due, postponed] = ["next_attempt_at", "occurred_at"].map(|time| clock.micros_between(time, now));
-    let (events, occurred) =
-        (format!("FROM {{events}} {} WHERE", dialect.using("by_due")), (clock.micros_of)("occurred_at"));
+    let events = format!("FROM {{events}} {} WHERE", dialect.using("by_due"));
+    let occurred = (clock.micros_of)("occurred_at");
     format!(
         "SELECT (SELECT count(*) {events} outcome IS NULL), \
          (SELECT {due} {events} outcome IS NULL AND next_attempt_at <= {now} \

@@ -172,7 +172,8 @@ impl OutboxSql {
     }
 
     fn insert(&self, sql: &str, event: &Event, when: Option<String>) -> Result<Statement, StoreError> {
-        let (message, destination) = (event.message(), event.destination());
+        let message = event.message();
+        let destination = event.destination();
         let (headers, native) = encode_headers(event)?;
         let format = |at: OffsetDateTime| match self.backend {
             // MySQL would round the nanoseconds.

@@ -28,9 +28,10 @@ impl ProgressStore for ProgressTables {
             [report.consumer.as_str(), &report.broker, &report.source, &report.instance].map(text);
         let [delivered, consumed] = [report.delivered_through, report.consumed_through]
             .map(|time| or_null(time.map(|time| clock.at(time))));
-        let (retention, expires_at) =
-            (or_null(report.retention.map(|age| age.as_millis())), clock.after(report.expires_in));
-        let (now, of_source) = (clock.now, of_source(&consumer, &broker, &source));
+        let retention = or_null(report.retention.map(|age| age.as_millis()));
+        let expires_at = clock.after(report.expires_in);
+        let now = clock.now;
+        let of_source = of_source(&consumer, &broker, &source);
         let on_duplicate = dialect.on_duplicate("consumer_name, broker, source, instance");
         // MySQL reads the table that a statement changes only through a derived table.
         let mut sql = vec![
@@ -91,7 +92,8 @@ fn of_source(consumer: &str, broker: &str, source: &str) -> String {
 
 /// Serialises a consumer's changes. `behind_at` keeps instances of earlier releases, which do not know the sources, from pruning.
 fn lock(dialect: &Dialect, consumer: &str, archives: Option<bool>) -> String {
-    let (now, archives) = (dialect.clock.now, or_null(archives));
+    let now = dialect.clock.now;
+    let archives = or_null(archives);
     format!(
         "INSERT INTO {{retention}} (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
          {} archives = coalesce({archives}, {{retention}}.archives), behind_at = {now}",
@@ -102,7 +104,8 @@ fn lock(dialect: &Dialect, consumer: &str, archives: Option<bool>) -> String {
 /// The last turn can be later than the current time, which PostgreSQL fixes before [`lock`] waits. A turn that is more than an
 /// interval ahead is ignored, so that a clock that was set back does not stop pruning.
 fn is_prune_due(clock: &Clock, interval: Duration) -> String {
-    let (from, to) = (clock.ago(interval), clock.after(interval));
+    let from = clock.ago(interval);
+    let to = clock.after(interval);
     format!("coalesce(prune_started_at NOT BETWEEN {from} AND {to}, true)")
 }
 

@@ -22,7 +22,9 @@ pub(crate) async fn pruned_through(
 
 /// Returns the time if the caller is to prune, else NULL.
 pub(crate) fn report(clock: &Clock, report: &Report) -> String {
-    let (now, seconds, archives) = (clock.now, report.retention.as_secs_f64(), report.archives);
+    let now = clock.now;
+    let seconds = report.retention.as_secs_f64();
+    let archives = report.archives;
     let changes = if report.is_behind {
         format!("behind_at = {now}")
     } else {

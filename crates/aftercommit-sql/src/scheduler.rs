@@ -92,7 +92,8 @@ impl Scheduler {
     }
 
     fn take_turn(&self) -> bool {
-        let (mut next_check, now) = (self.next_check(), Instant::now());
+        let mut next_check = self.next_check();
+        let now = Instant::now();
         let is_due = next_check.is_none_or(|at| at <= now);
         if is_due {
             *next_check = Some(now + CHECK_INTERVAL);
@@ -167,7 +168,8 @@ fn within(rows: &[Row], bytes: usize) -> &[Row] {
 fn move_sql(dialect: &Dialect, rows: &[Row]) -> String {
     let positions =
         |is_taken| list(rows.iter().filter(|row| row.is_true(2) == is_taken).filter_map(|row| row.int(0)));
-    let (free, taken) = (positions(false), positions(true));
+    let free = positions(false);
+    let taken = positions(true);
     let all = rows.iter().filter_map(|row| row.int(0)).map(|position| position.to_string());
     let delete = dialect.delete("{scheduled}", "by_position", "position", all);
     format!(

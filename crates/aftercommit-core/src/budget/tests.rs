@@ -29,7 +29,8 @@ proptest! {
     #[test]
     fn memory_stays_bounded_and_every_body_is_intact(steps in prop::collection::vec(prop::option::of(0..800_usize), 0..60)) {
         let budget = Budget::new(Some(2000), || {});
-        let (mut waiting, mut delivered) = (VecDeque::new(), VecDeque::new());
+        let mut waiting = VecDeque::new();
+        let mut delivered = VecDeque::new();
         for (number, step) in (0_u8..).zip(steps) {
             match step {
                 Some(size) => waiting.push_back((budget.buffer(Message::new(vec![number; size])), vec![number; size])),

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn changed_origin_keeps_the_released_id_as_a_former_id() {
-        let (mut changed, released) = (record(), id(&record()).unwrap());
+        let mut changed = record();
+        let released = id(&record()).unwrap();
         let current = Origin { destination: "shop/orders".into(), ..record().origin };
         set_origins(&mut changed, current.clone(), [current, record().origin]);
         assert_ne!(id(&changed).unwrap(), released);

@@ -25,7 +25,8 @@ pub(crate) struct Acknowledgements {
 impl Acknowledgements {
     pub(crate) fn new<S: InboxStore>(store: Arc<S>, consumer: ConsumerName, settings: Settings) -> Self {
         let write: Box<Write> = Box::new(move |ids| {
-            let (store, consumer) = (Arc::clone(&store), consumer.clone());
+            let store = Arc::clone(&store);
+            let consumer = consumer.clone();
             Box::pin(async move {
                 let mut session = store.open().await?;
                 insert(&mut session, &consumer, &ids).await.inspect_err(|_| session.discard())

@@ -75,7 +75,8 @@ impl ReceiveLoop {
     }
 
     async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
-        let (context, stop) = (&*self.context, &self.context.stop);
+        let context = &*self.context;
+        let stop = &self.context.stop;
         self.intake.set_capabilities(&self.source.capabilities());
         loop {
             let receiving = async {
@@ -112,7 +113,8 @@ impl ReceiveLoop {
 /// Retries until the database responds. Returns `false` if the run stops first.
 async fn check_batch_members(context: &Context, receipts: &Receipts, deliveries: &mut Vec<Delivery>) -> bool {
     let Context { settings, database_gate, consumer, stop, .. } = context;
-    let (mut paused, mut failures) = (None, 0_u32);
+    let mut paused = None;
+    let mut failures = 0_u32;
     while let Err(error) = receipts.check(deliveries, settings).await {
         if stop.is_cancelled() {
             return false;
@@ -129,7 +131,8 @@ async fn check_batch_members(context: &Context, receipts: &Receipts, deliveries:
 /// Waits until the converters have loaded what the deliveries need. Cancel safe.
 async fn load(context: &Context, deliveries: &mut Vec<Delivery>) {
     let Context { settings, metrics, consumer, health, converter_gate, .. } = context;
-    let (mut paused, mut failures) = (None, 0_u32);
+    let mut paused = None;
+    let mut failures = 0_u32;
     while let Err(reason) = settings.hooks.load(deliveries).await {
         tracing::warn!(%consumer, error = %inert(&reason), "failed to load what the converter needs; pausing consumption");
         health.record_error(&reason);

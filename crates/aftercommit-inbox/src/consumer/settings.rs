@@ -241,7 +241,8 @@ impl Settings {
             }
         }
         if self.memory_budget < MIN_MEMORY_BUDGET {
-            let (what, found) = ("the memory budget in bytes", self.memory_budget);
+            let what = "the memory budget in bytes";
+            let found = self.memory_budget;
             return Err(ConfigError::TooSmall {
                 what,
                 found,

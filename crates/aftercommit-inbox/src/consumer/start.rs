@@ -102,7 +102,8 @@ impl<S: InboxStore> Consumer<S> {
         subscriptions: impl IntoIterator<Item = Subscription>,
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), ConsumerError> {
-        let (mut until, mut start) = (pin!(until), pin!(self.start_all(broker, subscriptions)));
+        let mut until = pin!(until);
+        let mut start = pin!(self.start_all(broker, subscriptions));
         // Polled during the startup too, because a signal is lost until its future has been polled.
         tokio::select! {
             biased;
@@ -242,7 +243,8 @@ async fn prepare<S: InboxStore>(
     // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
     let has_advice = !mode.is_leased() && settings.rate_limit.is_none();
     let reports_progress = retention.is_some() || settings.lag_every.is_some();
-    let (load, intake) = (Load::default(), Arc::new(Intake::new(reports_progress)));
+    let load = Load::default();
+    let intake = Arc::new(Intake::new(reports_progress));
     let mut maintenance = Maintenance {
         broker: Arc::clone(broker),
         subscription: subscription.clone(),

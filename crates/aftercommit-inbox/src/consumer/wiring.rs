@@ -68,7 +68,8 @@ impl<S: InboxStore> Worker<S> {
         let storage = self.failures.as_ref().map(Storage::for_run);
         let capabilities = source.capabilities();
         let max_delay = capabilities.delay.longest();
-        let (retry, now) = (subscription.retry.clone(), Instant::now());
+        let retry = subscription.retry.clone();
+        let now = Instant::now();
         let breaker = Breaker::new(settings.breaker, subscription, broker.product(), now);
         let mut signals = vec![breaker.signal.clone(), source.health()];
         let scheduler = Scheduler::new(sizes.lanes, &capabilities, &retry, breaker, metrics.clone(), now);
@@ -136,7 +137,8 @@ impl<S: InboxStore> Worker<S> {
         let lanes = TaskTracker::new();
         let lane_failure = LaneFailure::new(health.stop.clone());
         for (index, busy) in busy.into_iter().enumerate() {
-            let (store, sessions) = (Arc::clone(store), shared.sessions.for_lane());
+            let store = Arc::clone(store);
+            let sessions = shared.sessions.for_lane();
             let connection = Connection::new(Arc::clone(&context), store, sessions, busy);
             let lane = Lane::new(index, Arc::clone(&context), Arc::clone(mode), connection);
             let source =
@@ -190,7 +192,9 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
     // One at a time, so that a stream of poison messages cannot exhaust the application's pool.
     let lock = Arc::new(tokio::sync::Mutex::new(()));
     Arc::new(move |id: MessageId| {
-        let (store, consumer, lock) = (Arc::clone(&store), consumer.clone(), Arc::clone(&lock));
+        let store = Arc::clone(&store);
+        let consumer = consumer.clone();
+        let lock = Arc::clone(&lock);
         Box::pin(async move {
             let _guard = lock.lock().await;
             let reset = async { store.open().await?.record_dead_letter(&consumer, &id).await };

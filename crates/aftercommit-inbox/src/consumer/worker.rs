@@ -71,7 +71,8 @@ impl<S: InboxStore> Worker<S> {
         let first = opened.map(|opened| self.start_run(opened));
         let reports = maintenance.spawn();
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
-        let (health, counts) = (self.health.clone(), self.metrics.counts.clone());
+        let health = self.health.clone();
+        let counts = self.metrics.counts.clone();
         let task = environment::spawn(async move {
             let guards = [&self.health.stop, &self.health.ended].map(|token| token.clone().drop_guard());
             let result = self.run(first, &paused).await;
@@ -89,7 +90,9 @@ impl<S: InboxStore> Worker<S> {
     /// A run's handlers can outlast it. The next run treats their messages like those of another instance, but a pause and the
     /// shutdown wait for them.
     async fn run(&mut self, first: Option<ReceiveLoop>, paused: &Gauge) -> Result<(), ConsumerError> {
-        let (stop, limit, earlier) = (self.health.stop.clone(), self.settings.shutdown, TaskTracker::new());
+        let stop = self.health.stop.clone();
+        let limit = self.settings.shutdown;
+        let earlier = TaskTracker::new();
         earlier.close();
         let deadline = stop.cancelled().map(|()| Instant::now() + limit);
         let (result, deadline) = tokio::join!(self.run_between_pauses(first, paused, &earlier), deadline);
@@ -132,7 +135,8 @@ impl<S: InboxStore> Worker<S> {
 
     /// Returns when the run has ended.
     async fn supervise(&self, receive_loop: ReceiveLoop, earlier: &TaskTracker) -> Result<(), ConsumerError> {
-        let (lanes, context) = (receive_loop.lanes.clone(), Arc::clone(&receive_loop.context));
+        let lanes = receive_loop.lanes.clone();
+        let context = Arc::clone(&receive_loop.context);
         let result = receive_loop.run(self.sizes.prefetch.into()).await;
         if result.is_err() {
             environment::spawn_tracked(earlier, async move {

@@ -208,7 +208,8 @@ impl Backlogs {
     /// The events in the outbox, together with the scheduled ones that are known to be due.
     #[must_use]
     pub fn all_events(&self) -> Option<EventBacklog> {
-        let (events, due) = (self.events.clone().ok()?, self.scheduled.clone().unwrap_or_default());
+        let events = self.events.clone().ok()?;
+        let due = self.scheduled.clone().unwrap_or_default();
         let longest_wait = events.longest_wait.max(due.longest_wait);
         Some(EventBacklog { pending: events.pending + due.pending, longest_wait, ..events })
     }

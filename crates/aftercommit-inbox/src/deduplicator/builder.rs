@@ -87,7 +87,8 @@ impl<S: InboxStore> DeduplicatorBuilder<S> {
             return Err(ConfigError::Zero { what: if lanes == 0 { "lanes" } else { "the deadline" } }.into());
         }
         store.check().await?;
-        let (metrics, stop) = (Metrics::new(&subscription.consumer, BROKER), CancellationToken::new());
+        let metrics = Metrics::new(&subscription.consumer, BROKER);
+        let stop = CancellationToken::new();
         if let Some((retention, records)) = retention {
             retention.check(&subscription.consumer)?;
             records.check_retention().await?;

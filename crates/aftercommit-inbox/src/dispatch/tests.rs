@@ -111,7 +111,8 @@ async fn busy_lane_delays_only_its_own_key() {
 
 #[tokio::test(start_paused = true)]
 async fn blocked_key_keeps_its_order_while_its_lane_handles_others() {
-    let (dispatch, second) = (dispatch(2), Duration::from_secs(1));
+    let dispatch = dispatch(2);
+    let second = Duration::from_secs(1);
     dispatch.push([delivery("a1", Some("k")), delivery("b1", Some("b")), delivery("a2", Some("k"))]);
     let first = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
     block(&dispatch, Until::Due(Instant::now() + second), first);
@@ -146,7 +147,8 @@ async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
 
 #[tokio::test]
 async fn reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
-    let (dispatch, revoked) = (dispatch(2), Connection::default());
+    let dispatch = dispatch(2);
+    let revoked = Connection::default();
     dispatch.push(["1", "2"].map(|id| revoked.delivery(id, "k").with_partition(0)));
     assert_eq!(take(&dispatch, 0).unwrap(), "1");
     revoked.end();
@@ -163,8 +165,11 @@ async fn reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
 async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
-        let (lanes, keys) = (random.random_range(1..5), random.random_range(1..12));
-        let (dispatch, mut queued, mut running) = (dispatch(lanes), Vec::new(), vec![Vec::new(); lanes]);
+        let lanes = random.random_range(1..5);
+        let keys = random.random_range(1..12);
+        let dispatch = dispatch(lanes);
+        let mut queued = Vec::new();
+        let mut running = vec![Vec::new(); lanes];
         for id in (0..200).map(|number| number.to_string()) {
             if random.random_bool(0.7) {
                 let key = random.random_bool(0.8).then(|| random.random_range(0..keys).to_string());
@@ -237,7 +242,8 @@ async fn partition_skips_many_duplicates_in_one_turn() {
     let dispatch = dispatch(1);
     dispatch.push((0..100).map(|n| delivery(&n.to_string(), None).with_partition(0)));
     dispatch.push((0..100).map(|_| delivery("new", None).with_partition(1)));
-    let (mut duplicates, mut new) = (Vec::new(), 0);
+    let mut duplicates = Vec::new();
+    let mut new = 0;
     while duplicates.len() < 100 {
         let batch = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
         if ids(&batch) == ["new"] {

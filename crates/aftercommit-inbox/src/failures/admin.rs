@@ -207,7 +207,8 @@ impl StoredFailures {
             stream::try_unfold((None, query.limit.unwrap_or(usize::MAX)), move |(span, left)| async move {
                 let span = if span.is_some() { span } else { self.span(query).await? };
                 let Some(mut span) = span else { return Ok::<_, StoreError>(None) };
-                let (entries, mut bytes) = (self.store.scan(query, span, left.min(MAX_BATCH)).await?, 0);
+                let entries = self.store.scan(query, span, left.min(MAX_BATCH)).await?;
+                let mut bytes = 0;
                 let fitting = entries.iter().take_while(|entry| {
                     let has_room = bytes < BATCH_BYTES;
                     bytes += entry.letter.size.unwrap_or(0);

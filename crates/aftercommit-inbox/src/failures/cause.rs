@@ -24,7 +24,9 @@ const BEFORE_STATUS: [&str; 3] = ["status", "code", "http"];
 /// codes are kept. It is never longer than the error.
 #[must_use]
 pub fn cause(error: &str) -> String {
-    let (mut cause, mut rest, mut previous) = (String::new(), error, "");
+    let mut cause = String::new();
+    let mut rest = error;
+    let mut previous = "";
     while let Some(start) = rest.find(|c: char| c.is_ascii_alphanumeric()) {
         cause.push_str(&rest[..start]);
         rest = &rest[start..];

@@ -176,7 +176,8 @@ mod tests {
 
     #[tokio::test]
     async fn rows_do_not_wait_for_the_turn_of_a_newer_message_of_their_key() {
-        let (dispatch, key) = (dispatch(1), KeyId::parse("1").unwrap());
+        let dispatch = dispatch(1);
+        let key = KeyId::parse("1").unwrap();
         dispatch.push((0..9).map(|n| delivery("new", (n == 8).then_some("k"))));
         let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
         dispatch.push([1, 2].map(|id| lease.deliver(DueRow::new(id, key, Message::default().with_key("k")))));
@@ -187,7 +188,8 @@ mod tests {
     #[tokio::test]
     async fn rows_get_half_of_the_turns_with_any_number_of_partitions() {
         for partitions in [1, 4, 16] {
-            let (dispatch, key) = (dispatch(1), KeyId::parse("1").unwrap());
+            let dispatch = dispatch(1);
+            let key = KeyId::parse("1").unwrap();
             dispatch.push((0..64).map(|n| delivery("new", None).with_partition(n % partitions)));
             let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
             dispatch.push((0..64).map(|id| lease.deliver(DueRow::new(id, key, Message::default()))));

@@ -242,9 +242,10 @@ impl Poller {
     }
 
     fn room(&self) -> Limits {
-        let (rows, bytes) =
-            (self.loaded.rows.load(Ordering::Acquire), self.loaded.bytes.load(Ordering::Acquire));
-        let (keys, is_serial) = (self.unfinished_keys(), self.request.limits.is_serial);
+        let rows = self.loaded.rows.load(Ordering::Acquire);
+        let bytes = self.loaded.bytes.load(Ordering::Acquire);
+        let keys = self.unfinished_keys();
+        let is_serial = self.request.limits.is_serial;
         // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
         if bytes >= self.storage.max_bytes || keys >= self.window.keys() || is_serial && keys > 0 {
             return self.no_room();

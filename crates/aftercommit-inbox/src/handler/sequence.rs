@@ -151,12 +151,14 @@ impl<Q: SequenceStore, H> Sequenced<Q, H> {
         if self.rejects_ahead {
             return Failure::invariant(gap.to_string());
         }
-        let (store, consumer) = (Arc::clone(&self.store), self.consumer.clone());
+        let store = Arc::clone(&self.store);
+        let consumer = self.consumer.clone();
         Failure::transient(gap.to_string()).with_source(Early {
             gap,
             timeout: self.gap_timeout,
             last_applied: Arc::new(move |aggregates| {
-                let (store, consumer) = (Arc::clone(&store), consumer.clone());
+                let store = Arc::clone(&store);
+                let consumer = consumer.clone();
                 Box::pin(async move { store.last_applied(&consumer, &aggregates).await })
             }),
         })

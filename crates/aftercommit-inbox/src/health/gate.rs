@@ -80,7 +80,8 @@ mod tests {
     #[tokio::test]
     async fn gate_opens_when_the_last_lane_resumes() {
         let gate = Gate::new("database");
-        let (first, second) = (gate.pause("unavailable"), gate.pause("unavailable"));
+        let first = gate.pause("unavailable");
+        let second = gate.pause("unavailable");
         assert!(gate.opened().now_or_never().is_none());
         drop(first);
         assert!(gate.opened().now_or_never().is_none());

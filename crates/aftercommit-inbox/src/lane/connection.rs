@@ -148,7 +148,8 @@ impl<S: InboxStore> Connection<S> {
             Ok(session) => session,
             Err(error) => return Some(TransactionEnd::Store { error, handled: false }),
         };
-        let (context, sessions) = (&*self.context, &self.sessions);
+        let context = &*self.context;
+        let sessions = &self.sessions;
         let transaction = Transaction {
             store: &*self.store,
             handler,
@@ -157,7 +158,8 @@ impl<S: InboxStore> Connection<S> {
             busy: &self.busy,
             stop: self.stop(),
         };
-        let (expiry, mut next_id) = (session.expires_at(), None);
+        let expiry = session.expires_at();
+        let mut next_id = None;
         let mut next = || {
             let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
             next_id = (!is_expired && !sessions.is_contended()).then(&mut *next).flatten();
@@ -222,7 +224,9 @@ impl<S: InboxStore> Connection<S> {
             self.release().await;
             return stop.run_until_cancelled(sleep(conflict_backoff(nth))).await.is_some();
         }
-        let (consumer, fault, reason) = (&self.context.consumer, error.fault().as_str(), chain(error));
+        let consumer = &self.context.consumer;
+        let fault = error.fault().as_str();
+        let reason = chain(error);
         // One dead connection may just have expired, so it is not yet an outage.
         if self.failures > 0 {
             tracing::warn!(%consumer, fault, error = %inert(&reason), "the database is unavailable; pausing consumption");

@@ -199,8 +199,8 @@ impl Context {
         match state {
             State::Queued => self.dispatch.lock().requeue(lane, job.deliveries),
             State::Held { delay, blocks_key } => {
-                let (key, until) =
-                    (job.key.as_deref().filter(|_| blocks_key), Until::Due(Instant::now() + delay));
+                let key = job.key.as_deref().filter(|_| blocks_key);
+                let until = Until::Due(Instant::now() + delay);
                 self.dispatch.lock().hold(lane, key, until, job.deliveries);
             }
             State::Early => self.hold_early(job, reason),
@@ -241,9 +241,11 @@ impl Context {
     fn hold_early(&self, job: Job, reason: &Reason) {
         let Some(early) = reason.failed().and_then(|failed| failed.early.as_ref()) else { return };
         self.last_applied.get_or_init(|| Arc::clone(&early.last_applied));
-        let (mut diagnostics, delay) = (self.diagnostics(&job, reason), self.remaining_delay(&job));
+        let mut diagnostics = self.diagnostics(&job, reason);
+        let delay = self.remaining_delay(&job);
         diagnostics.not_before = delay.and(job.not_before(&self.consumer));
-        let (timeout, held_at) = (early.timeout(&self.policy.retry), Instant::now());
+        let timeout = early.timeout(&self.policy.retry);
+        let held_at = Instant::now();
         let retry_at = held_at + delay.unwrap_or_default();
         // A new gap often closes within milliseconds. An event that has returned through the broker needs no faster polling.
         let mut scheduler = self.dispatch.lock();
@@ -251,14 +253,16 @@ impl Context {
             self.early_event.notify_one();
         }
         for delivery in job.deliveries {
-            let (gap, diagnostics) = (early.gap.clone(), diagnostics.clone());
+            let gap = early.gap.clone();
+            let diagnostics = diagnostics.clone();
             scheduler.hold_early(Event { gap, timeout, held_at, retry_at, delivery, diagnostics });
         }
     }
 
     /// Logs and counts a transition. The settler counts copies and dead letters when they are confirmed.
     fn count(&self, job: &Job, reason: &Reason, state: State) {
-        let (consumer, message_id) = (&self.consumer, inert(job.counter_key()));
+        let consumer = &self.consumer;
+        let message_id = inert(job.counter_key());
         match (reason, state) {
             (_, State::Acknowledged) => {}
             (Reason::Attempt(failed, ..), _) if job.id_error.is_some() => {

@@ -84,7 +84,8 @@ async fn lock_isolation(calls: Calls, is_last: bool) -> Isolation {
 impl<S: InboxStore> Lane<S> {
     /// Processes the jobs, with a start on record for each suspect meanwhile.
     pub(super) async fn process_jobs(&mut self, jobs: Vec<Job>) {
-        let (began, taken) = (Instant::now(), jobs.len());
+        let began = Instant::now();
+        let taken = jobs.len();
         let started = self.record_first_starts(&jobs).await;
         let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
         self.run_in_order(jobs, &started).await;
@@ -247,8 +248,9 @@ impl<S: InboxStore> Lane<S> {
     /// Until the guard is dropped, a shutdown forgets these starts at once, on another connection. The process may exit
     /// before a slow handler returns, and that is not a crash.
     fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
-        let (store, consumer, stop) =
-            (Arc::clone(&self.connection.store), self.context.consumer.clone(), self.context.stop.clone());
+        let store = Arc::clone(&self.connection.store);
+        let consumer = self.context.consumer.clone();
+        let stop = self.context.stop.clone();
         let done = CancellationToken::new();
         let guard = done.clone().drop_guard();
         environment::spawn(async move {

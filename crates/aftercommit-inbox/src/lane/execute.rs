@@ -136,7 +136,8 @@ impl<S: InboxStore> Lane<S> {
             self.enter_call(jobs).await?
         };
         self.connection.busy.touch();
-        let (context, began) = (&*self.context, Instant::now());
+        let context = &*self.context;
+        let began = Instant::now();
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
             self.next = is_wanted.then(|| begin_ahead(self.index, context)).flatten();

@@ -49,7 +49,8 @@ impl<S: InboxStore> Lane<S> {
             .connection
             .call(&arguments, |session, _, (consumer, ids)| session.has_records(consumer, ids))
             .await;
-        let (mut decided, mut new) = (Vec::new(), Vec::new());
+        let mut decided = Vec::new();
+        let mut new = Vec::new();
         for (job, former) in jobs.into_iter().zip(&former) {
             let mut indexes = former.iter().filter_map(|id| ids.binary_search(&id).ok());
             match recorded.as_ref().map(|recorded| indexes.any(|index| recorded.get(index) == Some(&true))) {

@@ -116,8 +116,9 @@ impl<S: InboxStore> Lane<S> {
             if self.context.stop.is_cancelled() {
                 return Err(Verdict::Stopped);
             }
-            let (key, attempt, duration) =
-                (Arc::clone(&lease.key), lease.attempt, self.context.settings.lease);
+            let key = Arc::clone(&lease.key);
+            let attempt = lease.attempt;
+            let duration = self.context.settings.lease;
             let grant = Grant { key, attempt, duration, requested_at: Instant::now() };
             match leasing.store.renew_lease(&grant.key, duration).await {
                 Ok(is_held) => {
@@ -161,8 +162,8 @@ impl<S: InboxStore> Lane<S> {
         while self.connection.is_contended() && group.grow().await {}
         // Behind the completions, all lanes would start and finish together, and the database would idle in between.
         self.connection.open_first().await?;
-        let (requested_at, arguments) =
-            (Instant::now(), (&leasing.store, group.close(), self.context.settings.lease));
+        let requested_at = Instant::now();
+        let arguments = (&leasing.store, group.close(), self.context.settings.lease);
         let results = self
             .connection
             .call_once(&arguments, |session, _, (store, keys, duration)| {
@@ -188,7 +189,8 @@ impl<S: InboxStore> Lane<S> {
         };
         self.connection.busy.touch();
         let span = trace::process(self.context.product, &self.context.subscription, &[&job.message]);
-        let (call, call_span) = (call_with_deadline(call, self.context.settings.deadline), span.clone());
+        let call = call_with_deadline(call, self.context.settings.deadline);
+        let call_span = span.clone();
         let result = offload(async move { in_span(&call_span, call).await }).await;
         drop(calling);
         match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
@@ -291,9 +293,12 @@ impl<S: InboxStore> Lane<S> {
 }
 
 fn hold<S: InboxStore>(leasing: &Leasing<S>, grant: Grant, job: &Job) -> Held {
-    let (store, key, duration) = (Arc::clone(&leasing.store), Arc::clone(&grant.key), grant.duration);
+    let store = Arc::clone(&leasing.store);
+    let key = Arc::clone(&grant.key);
+    let duration = grant.duration;
     let held = Held::start(grant, Arc::clone(&job.message), move || {
-        let (store, key) = (Arc::clone(&store), Arc::clone(&key));
+        let store = Arc::clone(&store);
+        let key = Arc::clone(&key);
         async move { store.renew_lease(&key, duration).await }
     });
     leasing.held.register(held)

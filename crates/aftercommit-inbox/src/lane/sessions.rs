@@ -39,7 +39,8 @@ pub(crate) struct Sessions<T> {
 impl<T: Session + 'static> Sessions<T> {
     /// `keeps_last` enables [`LAST_IDLE_TIMEOUT`].
     pub(crate) fn new(store: &impl InboxStore<Session = T>, keeps_last: bool) -> Self {
-        let (state, max) = (store.shared_state(), store.max_sessions().clamp(1, Semaphore::MAX_PERMITS));
+        let state = store.shared_state();
+        let max = store.max_sessions().clamp(1, Semaphore::MAX_PERMITS);
         let mut shared = lock(&state.budget);
         let budget = shared.as_ref().and_then(|it| it.upgrade()?.downcast().ok()).unwrap_or_else(|| {
             let (queue, waiting, idle) = Default::default();

@@ -18,7 +18,8 @@ impl<S: InboxStore> Lane<S> {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.
     pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
         remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;
-        let (mut handled, mut others) = (Vec::with_capacity(decided.len()), Vec::new());
+        let mut handled = Vec::with_capacity(decided.len());
+        let mut others = Vec::new();
         for (job, verdict) in decided {
             match verdict {
                 Verdict::Applied => handled.push((job, Outcome::Applied)),

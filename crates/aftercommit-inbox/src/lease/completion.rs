@@ -70,7 +70,8 @@ impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
     }
 
     fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S> {
-        let (lease, renewal) = (held.lease.clone(), Arc::clone(&held.renewal));
+        let lease = held.lease.clone();
+        let renewal = Arc::clone(&held.renewal);
         Box::pin(async move {
             let output = Handling::new(&[lease.message()], false).scope(self.handle(&lease)).await?;
             let completion = Completion { store, handler: self, key: lease.key, renewal, output };

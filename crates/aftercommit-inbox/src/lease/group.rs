@@ -121,7 +121,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_busy_consumer_waits_and_a_blocked_group_does_not_stop_the_next() {
-        let (groups, start) = (Groups::default(), Instant::now());
+        let groups = Groups::default();
+        let start = Instant::now();
         let blocked = groups.turn().await;
         assert!(blocked.is_some() && start.elapsed().is_zero());
         assert!(groups.turn().await.is_none());
@@ -131,7 +132,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn group_grows_only_while_members_arrive_and_for_a_limited_time() {
         for (members, millis) in [(0, 2), (3, 8), (100, 16)] {
-            let (groups, start) = (Groups::default(), Instant::now());
+            let groups = Groups::default();
+            let start = Instant::now();
             let mut group = groups.join(key("leader")).0.unwrap();
             (0..members).for_each(|number| drop(groups.join(key(&number.to_string()))));
             while group.grow().await {}

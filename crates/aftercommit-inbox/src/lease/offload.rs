@@ -25,7 +25,8 @@ impl Wake for Woken {
 pub(crate) async fn offload<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, JoinError> {
-    let (mut future, woken) = (Box::pin(future.with_current_subscriber()), Arc::new(Woken::default()));
+    let mut future = Box::pin(future.with_current_subscriber());
+    let woken = Arc::new(Woken::default());
     loop {
         let waker = Waker::from(Arc::clone(&woken));
         let polling = environment::run_blocking(move || {

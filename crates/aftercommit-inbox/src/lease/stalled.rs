@@ -100,7 +100,8 @@ mod tests {
 
     /// Returns the minutes until a completion that always fails is abandoned.
     async fn fail(completions: &Completions, others_commit: bool) -> u64 {
-        let (start, mut stalled) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut stalled = None;
         while let Some(backoff) = completions.after_failure(&mut stalled, &Failed::transient("no such table"))
         {
             completions.finish(&mut None, others_commit);

@@ -180,7 +180,8 @@ impl Taking {
         let mut run = Run { taking: self, bulk, summary, blocked: BTreeSet::new() };
         let processed = run.process(progress).await;
         let Run { taking, summary, .. } = run;
-        let (end, complete) = (taking.end(), taking.is_complete());
+        let end = taking.end();
+        let complete = taking.is_complete();
         // Closing flushes the staged acknowledgements.
         match processed.and(taking.close().await) {
             Ok(()) => Ok(Summary { end, complete, ..summary }),
@@ -202,7 +203,8 @@ impl Run<'_> {
         mut progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<(), LettersError> {
         let (max, interval) = self.bulk.pace();
-        let (mut size, mut due) = (FIRST_BATCH.min(max), Instant::now());
+        let mut size = FIRST_BATCH.min(max);
+        let mut due = Instant::now();
         loop {
             let next = async {
                 sleep_until(due).await;
@@ -245,7 +247,8 @@ impl Run<'_> {
 
     /// Sets each outcome once it is certain.
     async fn apply(&mut self, batch: &[Seen], outcomes: &mut [Outcome]) -> Result<(), LettersError> {
-        let (mut replays, mut discards) = (Vec::new(), Vec::new());
+        let mut replays = Vec::new();
+        let mut discards = Vec::new();
         for (index, planned) in self.plan(batch).await?.into_iter().enumerate() {
             match planned {
                 Outcome::Replayed if !self.bulk.dry_run => replays.push(index),
@@ -267,7 +270,8 @@ impl Run<'_> {
             replays.iter().map(|index| dead_letters.replay_message(&batch[*index].message)).collect();
         let published = pipeline::publish(&*self.taking.publisher, messages?).await;
 
-        let (mut removals, mut failure) = (vec![None; batch.len()], None);
+        let mut removals = vec![None; batch.len()];
+        let mut failure = None;
         discards.into_iter().for_each(|index| removals[index] = Some(EvidenceKind::Discarded));
         for (index, result) in replays.into_iter().zip(published) {
             match result.map(|result| result.map_err(LettersError::NotSent)) {

@@ -45,7 +45,8 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
             let mut session = self.store.open().await?;
             session.has_records(&self.consumer, &ids).await.inspect_err(|_| session.discard())
         });
-        let (found, pruned) = (found.await?, self.store.pruned_through(&self.consumer).await?);
+        let found = found.await?;
+        let pruned = self.store.pruned_through(&self.consumer).await?;
         let objections = letters.iter().map(|letter| {
             let index = ids.binary_search(&letter.message_id.as_ref()?).ok()?;
             objection::of_inbox(letter, found[index], retention, pruned)

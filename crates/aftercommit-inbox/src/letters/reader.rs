@@ -209,8 +209,10 @@ impl Reader {
 
     /// Receives until the window is full (`false`) or only new dead letters can follow (`true`).
     async fn read_ahead(&mut self) -> Result<bool, LettersError> {
-        let (began, began_at) = (Instant::now(), environment::now_utc());
-        let (mut wait, mut since) = (TICK, began);
+        let began = Instant::now();
+        let began_at = environment::now_utc();
+        let mut wait = TICK;
+        let mut since = began;
         while self.unsorted.len() < self.window && self.unsorted_bytes < WINDOW_BYTES && !self.is_full() {
             if let Ok(batch) = timeout(wait, self.source.recv(BATCH)).await {
                 self.admit(batch?);
@@ -281,7 +283,8 @@ impl Reader {
 /// Waits until the source has been subscribed for `idle_timeout` without a break. Fails if it stays unsubscribed.
 async fn wait_idle(health: &Signal, idle_timeout: Duration) -> Result<(), String> {
     // Counts ticks instead of elapsed time, so that the timeout stretches on an overloaded machine.
-    let (mut up, mut down) = (Duration::ZERO, Duration::ZERO);
+    let mut up = Duration::ZERO;
+    let mut down = Duration::ZERO;
     loop {
         sleep(TICK).await;
         match health.reason() {

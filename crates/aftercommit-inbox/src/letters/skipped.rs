@@ -67,7 +67,8 @@ impl Skipped {
                 return Ok(());
             }
             (self.has_moved, self.is_stuck) = (true, true);
-            let (mut acks, mut failure) = (Vec::new(), None);
+            let mut acks = Vec::new();
+            let mut failure = None;
             for copied in join_all(copies).await {
                 match copied {
                     Ok((rank, receipt)) => {
@@ -117,7 +118,8 @@ fn copy<'a>(
     to: &Destination,
     publisher: &'a dyn Publisher,
 ) -> impl Future<Output = Result<(u64, Option<Receipt>), PublishError>> + use<'a> {
-    let (rank, is_lost) = (entry.rank, entry.delivery.is_lost());
+    let rank = entry.rank;
+    let is_lost = entry.delivery.is_lost();
     let plain = Outgoing::new(to.clone(), Message::clone(&entry.delivery.message));
     let mut ordered = plain.clone();
     order::record(&mut ordered.message.headers);

@@ -86,7 +86,8 @@ impl Taking {
     /// Waits for a match, and returns it with those that have already arrived. Empty at the end. Cancel safe.
     pub(super) async fn next_batch(&mut self, max: usize) -> Result<Vec<Seen>, LettersError> {
         self.skip_current();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < max && bytes < BATCH_BYTES {
             let next = if batch.is_empty() {
                 if self.skipped.as_ref().is_some_and(Skipped::is_full) {
@@ -304,7 +305,8 @@ impl DeadLetters {
             inbox.check().await?;
         }
         let publisher = self.broker.publisher().await?;
-        let (dead_letters, reader) = (self.clone(), self.open(filter, usize::MAX).await?);
+        let dead_letters = self.clone();
+        let reader = self.open(filter, usize::MAX).await?;
         let skipped = (reader.capabilities().settlement == Settlement::UpTo)
             .then(|| Skipped::new(self.broker.dead_letter(&self.subscription)));
         Ok(Taking { dead_letters, publisher, reader, current: Vec::new(), skipped, replayed: HashSet::new() })

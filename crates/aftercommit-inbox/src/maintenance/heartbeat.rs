@@ -20,8 +20,10 @@ const NO_PROGRESS_AFTER: Duration = Duration::from_mins(1);
 
 impl Maintenance {
     pub(super) async fn send_heartbeats(&self, store: &dyn ConsumerControl) {
-        let (mut instance, mut due) = (Instance::default(), Instant::now());
-        let (mut reported, mut progress) = (([0; 3], due), (0, due));
+        let mut instance = Instance::default();
+        let mut due = Instant::now();
+        let mut reported = ([0; 3], due);
+        let mut progress = (0, due);
         let mut held = HeldWatch::default();
         loop {
             let mut current = self.describe(&instance, self.time_without_progress(&mut progress));
@@ -80,7 +82,8 @@ impl Maintenance {
 
     /// For how long the source has had a lag while the number of `settled` deliveries has not changed.
     fn time_without_progress(&self, (settled, since): &mut (u64, Instant)) -> Duration {
-        let (total, lag) = (self.metrics.settlements(), self.health.status().lag);
+        let total = self.metrics.settlements();
+        let lag = self.health.status().lag;
         if std::mem::replace(settled, total) != total || lag.unwrap_or(0) == 0 || self.health.pause.any() {
             *since = Instant::now();
         }
@@ -101,14 +104,16 @@ impl Maintenance {
     }
 
     fn issues(&self) -> Vec<HealthIssue> {
-        let (mut issues, status) = (self.health.not_ready(), self.health.status());
+        let mut issues = self.health.not_ready();
+        let status = self.health.status();
         let own = status.reported.iter().filter(|(source, _)| *source == self.subscription.source);
         issues.extend(own.filter_map(|(_, signal)| HealthIssue::of(signal)));
         issues
     }
 
     fn conditions(&self, issues: &[HealthIssue], without_progress: Duration) -> Vec<Condition> {
-        let (now, obstacle) = (environment::now_utc(), self.health.status().retention_obstacle.clone());
+        let now = environment::now_utc();
+        let obstacle = self.health.status().retention_obstacle.clone();
         let refused = issues.iter().find(|it| COPY_PARTS.contains(&it.part));
         let is_stalled = without_progress >= NO_PROGRESS_AFTER;
         let is_ready_to_rebuild = self.health.is_paused() && self.rebuild_obstacle().is_none();
@@ -144,8 +149,10 @@ impl Maintenance {
         let since = previous.last_error_at.filter(|_| previous.last_error == reason);
         let current = reason.map(|reason| (reason, since.unwrap_or_else(environment::now_utc)));
         let (last_error, last_error_at) = current.or_else(|| status.last_error.clone()).unzip();
-        let (consumer, source) = (self.subscription.consumer.to_string(), self.subscription.source.clone());
-        let (id, lag) = (self.instance.clone(), status.lag);
+        let consumer = self.subscription.consumer.to_string();
+        let source = self.subscription.source.clone();
+        let id = self.instance.clone();
+        let lag = status.lag;
         Instance {
             consumer,
             source,

@@ -47,7 +47,8 @@ impl Maintenance {
     /// Runs until the subscription has ended.
     pub(super) async fn report_progress(self: Arc<Self>, pruner: Option<Pruner>) {
         let Self { subscription, intake: Some(intake), .. } = &*self else { return };
-        let (retention, broker) = (self.retention.as_ref().map(|(it, _)| *it), self.broker.product());
+        let retention = self.retention.as_ref().map(|(it, _)| *it);
+        let broker = self.broker.product();
         let recorder = ProgressRecorder {
             context: &self,
             intake,
@@ -63,7 +64,8 @@ impl Maintenance {
 
 impl ProgressRecorder<'_> {
     async fn run(mut self, mut pruner: Option<Pruner>) {
-        let (stop, mut wait) = (self.context.health.stop.clone(), FIRST_INTERVAL.min(self.interval));
+        let stop = self.context.health.stop.clone();
+        let mut wait = FIRST_INTERVAL.min(self.interval);
         // A new source must prevent pruning at once.
         let mut recorded = if pruner.is_some() { self.record().await.ok() } else { None };
         while stop.run_until_cancelled(sleep(wait)).await.is_some() {

@@ -45,7 +45,8 @@ async fn exchange(
     store: &dyn ConsumerControl,
     is_failing: bool,
 ) -> Result<(), StoreError> {
-    let (consumer, source) = (&context.consumer, &context.subscription.source);
+    let consumer = &context.consumer;
+    let source = &context.subscription.source;
     let unshared = context.dispatch.lock().take_unshared_success();
     if let Some(began) = unshared {
         // The statement's own delay must not make a success from before an outage look like one after its first failures.

@@ -23,9 +23,11 @@ impl Maintenance {
     pub(super) async fn count_stored_messages(self: Arc<Self>) {
         let Some(storage @ Storage { store, .. }) = &self.failures else { return };
         let mut blocked = BlockedLog::default();
-        let (consumer, product) = (&self.subscription.consumer, self.broker.product());
+        let consumer = &self.subscription.consumer;
+        let product = self.broker.product();
         while !self.health.stop.is_cancelled() {
-            let (began, totals) = (Instant::now(), store.totals(consumer).await);
+            let began = Instant::now();
+            let totals = store.totals(consumer).await;
             if let Err(error) = &totals {
                 // The poller's health already reports an unavailable database.
                 tracing::debug!(error = %inert(chain(error)), "failed to count the stored messages");

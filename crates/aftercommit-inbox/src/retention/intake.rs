@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn first_returns_the_lowest_remaining_number() {
         for seed in 0..50 {
-            let (mut numbers, mut model) = (Numbers::default(), BTreeSet::from_iter(0..300));
+            let mut numbers = Numbers::default();
+            let mut model = BTreeSet::from_iter(0..300);
             (0..300).for_each(|number| numbers.insert(number));
             let mut order = Vec::from_iter(0..300);
             order.shuffle(&mut StdRng::seed_from_u64(seed));

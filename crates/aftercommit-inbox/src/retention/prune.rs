@@ -37,7 +37,9 @@ impl Prune {
         stop: &CancellationToken,
         mut progress: impl FnMut(Pruned) + Send,
     ) -> Result<Pruned, StoreError> {
-        let (mut total, mut cursor, mut conflicts) = (Pruned::default(), None, 0);
+        let mut total = Pruned::default();
+        let mut cursor = None;
+        let mut conflicts = 0;
         let mut has_records = true;
         while !stop.is_cancelled() {
             let started = Instant::now();

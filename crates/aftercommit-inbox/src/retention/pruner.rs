@@ -116,10 +116,13 @@ impl Pruner {
     fn start(&mut self, cutoff: OffsetDateTime) {
         let prune =
             Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
-        let (store, metrics, stop) = (Arc::clone(&self.store), self.metrics.clone(), self.stop.clone());
+        let store = Arc::clone(&self.store);
+        let metrics = self.metrics.clone();
+        let stop = self.stop.clone();
         let last_prune = self.last_prune.clone();
         self.pruning = Some(environment::spawn(async move {
-            let (consumer, mut counted) = (&prune.consumer, 0);
+            let consumer = &prune.consumer;
+            let mut counted = 0;
             let count = |total: Pruned| {
                 metrics.pruned.increment(total.records - std::mem::replace(&mut counted, total.records))
             };

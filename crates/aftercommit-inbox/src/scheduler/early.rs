@@ -80,7 +80,8 @@ impl EarlyEvents {
     }
 
     pub(super) fn insert(&mut self, event: Event) {
-        let (gap, now) = (&event.gap, event.held_at);
+        let gap = &event.gap;
+        let now = event.held_at;
         if now - self.pruned_at >= MAX_HOLD {
             self.progress.retain(|_, known| now - known.seen_at < self.progress_expiry);
             self.pruned_at = now;
@@ -116,10 +117,12 @@ impl EarlyEvents {
 
     /// Takes the events that are next in their sequence or overdue, in sequence order.
     pub(super) fn take_ready(&mut self, now: Instant) -> Vec<Delivery> {
-        let (mut ready, mut reached) = (Vec::new(), HashMap::new());
+        let mut ready = Vec::new();
+        let mut reached = HashMap::new();
         self.events.sort_by_key(|event| event.gap.sequence);
         for event in std::mem::take(&mut self.events) {
-            let (aggregate, sequence) = (&event.gap.aggregate, event.gap.sequence);
+            let aggregate = &event.gap.aggregate;
+            let sequence = event.gap.sequence;
             let applied = self.progress.get(aggregate).map_or(0, |known| known.last_applied);
             if sequence - 1 <= applied.max(reached.get(aggregate).copied().unwrap_or(0)) {
                 // A key's events run one after another, so the successor can follow at once.
@@ -141,12 +144,14 @@ impl EarlyEvents {
 
     /// Takes the events that have been held for too long, and the stalled ones beyond `room`, which is a number and a size.
     pub(super) fn take_surplus(&mut self, room: (usize, usize), now: Instant) -> Vec<(Delivery, Action)> {
-        let (mut events, mut surplus) = (std::mem::take(&mut self.events), Vec::new());
+        let mut events = std::mem::take(&mut self.events);
+        let mut surplus = Vec::new();
         // Those that are likely to run first are kept.
         events.sort_by_cached_key(|event| (self.stalled_for(&event.gap, now), event.gap.sequence));
         let ((max_events, max_bytes), mut bytes) = (room, 0);
         for event in events {
-            let (held, stalled) = (now - event.held_at, self.stalled_for(&event.gap, now));
+            let held = now - event.held_at;
+            let stalled = self.stalled_for(&event.gap, now);
             let has_returned = has_returned(&event.delivery);
             let size = event.delivery.message.size();
             let is_surplus = (self.events.len() >= max_events || bytes + size > max_bytes)

@@ -263,7 +263,8 @@ impl Queues {
     /// Takes a batch in the order of rank. It leaves the `idle` other lanes their share of the deliveries without a key: the
     /// database is then not the bottleneck, and a larger batch would only add latency.
     pub(super) fn take(&mut self, lane: usize, max: usize, idle: usize) -> Vec<Delivery> {
-        let (keys, keyless_left) = (self.keys_per_lane(), self.keyless - self.keyless.div_ceil(idle + 1));
+        let keys = self.keys_per_lane();
+        let keyless_left = self.keyless - self.keyless.div_ceil(idle + 1);
         let mut batch = Vec::with_capacity(max.min(self.len));
         // The keys of this batch, by the rank of their next delivery.
         let mut own: BTreeMap<Rank, Key> = BTreeMap::new();

@@ -67,7 +67,8 @@ impl<S: OutboxStore> InFlightBatch<S> {
         permit: SendPermit,
         resume: oneshot::Sender<Resumed>,
     ) {
-        let (sender, is_isolated) = (&self.sender, progress.is_isolated);
+        let sender = &self.sender;
+        let is_isolated = progress.is_isolated;
         let mut waiting = Some((permit, resume));
         let mut known: Vec<PublishOutcome> = Vec::with_capacity(self.events.len());
         let mut renewal = Renewal::of(&self.lease);

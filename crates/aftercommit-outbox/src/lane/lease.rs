@@ -58,7 +58,8 @@ impl<'a> Renewal<'a> {
         if self.due.is_none_or(|due| now < due) {
             return;
         }
-        let (lease, ids) = (self.lease, events());
+        let lease = self.lease;
+        let ids = events();
         self.due = Some(now + lease.duration / 3);
         match store.observe(store.inner.renew(token, &ids, lease.duration).await) {
             Ok(held) if held == ids.len() => lease.renewed_at(now - lease.started),

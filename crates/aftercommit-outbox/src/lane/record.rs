@@ -32,7 +32,8 @@ impl<S: OutboxStore> InFlightBatch<S> {
                 None => unsent.push((event, Unsent::behind(&event.id))),
             }
         }
-        let (store, token) = (&self.store.inner, &self.token);
+        let store = &self.store.inner;
+        let token = &self.token;
         if !published.is_empty() {
             self.store.metrics.published(published.len());
             self.store.retry_write(published.len(), || store.complete(token, &published)).await;
@@ -53,7 +54,8 @@ impl<S: OutboxStore> InFlightBatch<S> {
 
     fn report(&self, event: &Claimed, unsent: &Unsent, written: bool) {
         self.store.metrics.unsent(unsent.verdict);
-        let (id, destination) = (&event.id, &event.destination);
+        let id = &event.id;
+        let destination = &event.destination;
         let error = unsent.error.as_deref().unwrap_or_default();
         match unsent.verdict {
             Verdict::Behind => {}

@@ -51,7 +51,8 @@ impl ScanWindow {
 
     /// Returns how far back the next claim scans, or `None` for a full scan.
     pub(crate) fn newer_than(&self) -> Option<Duration> {
-        let (mut shared, rescans) = (self.shared(), self.rescan.0.load(Ordering::Relaxed));
+        let mut shared = self.shared();
+        let rescans = self.rescan.0.load(Ordering::Relaxed);
         if std::mem::replace(&mut shared.rescans_seen, rescans) != rescans || self.has_more {
             return None;
         }
@@ -94,7 +95,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_scans_take_a_tenth_of_the_time() {
         let rescan = RescanSignal::default();
-        let (mut scan, second) = (ScanWindow::new(rescan.clone()), Duration::from_secs(1));
+        let mut scan = ScanWindow::new(rescan.clone());
+        let second = Duration::from_secs(1);
         assert_eq!(scan.newer_than(), None, "the first scan is full");
         let started = Instant::now();
         tokio::time::advance(second).await;
@@ -118,7 +120,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_aggregate_with_a_backlog_causes_no_further_exhaustive_scans() {
         let mut busy = ScanWindow::default();
-        let (mut idle, started) = (busy.clone(), Instant::now());
+        let mut idle = busy.clone();
+        let started = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
         idle.record_full_scan(started, false);
         for _ in 0..3 {

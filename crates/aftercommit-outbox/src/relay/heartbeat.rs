@@ -41,7 +41,9 @@ impl<S: OutboxStore> Heartbeats<S> {
     }
 
     async fn send(self, mut others: OtherRelays) {
-        let (mut sent, mut due, mut has_warned) = (RelayHeartbeat::default(), Instant::now(), false);
+        let mut sent = RelayHeartbeat::default();
+        let mut due = Instant::now();
+        let mut has_warned = false;
         while !sent.has_stopped {
             let current = self.describe(&sent.conditions);
             if current != sent || Instant::now() >= due {

@@ -90,7 +90,8 @@ impl RouteCheck {
             consumer,
         };
         let routes = consumers.into_iter().map(route).collect();
-        let (signal, needed_since) = (Signal::new("routes", NOT_CHECKED), watch::Sender::new(None));
+        let signal = Signal::new("routes", NOT_CHECKED);
+        let needed_since = watch::Sender::new(None);
         Self { broker, routes, store, signal, needed_since, settings, rescan, stop }
     }
 
@@ -142,7 +143,8 @@ impl RouteCheck {
 
     /// Checks once more, because a route that is missing now may be back before any relay checks again.
     async fn finish(&mut self) {
-        let (broker, timeout) = (&*self.broker, LAST_CHECK_TIMEOUT.min(self.settings.shutdown_timeout / 2));
+        let broker = &*self.broker;
+        let timeout = LAST_CHECK_TIMEOUT.min(self.settings.shutdown_timeout / 2);
         let finish = async |route: &mut Route| {
             let Some(history) = &mut route.history else { return };
             if !history.has_gap()

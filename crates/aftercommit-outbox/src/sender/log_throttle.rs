@@ -19,7 +19,8 @@ pub(crate) struct LogThrottle(Mutex<HashMap<String, Instant>>);
 
 impl LogThrottle {
     pub(crate) fn log_refusal(&self, event: &Claimed, error: &str) {
-        let (id, destination) = (&event.id, &event.destination);
+        let id = &event.id;
+        let destination = &event.destination;
         // On the default exchange, the routing key names the queue.
         let name = if destination.name.is_empty() { &destination.routing_key } else { &destination.name };
         if self.is_due(name) {

@@ -19,7 +19,8 @@ pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     let mut known = HashMap::new();
     for (index, event) in events.iter().enumerate() {
         let destination = event.destination.name.as_str();
-        let (aggregate, is_sequenced) = (event.message.aggregate_id.as_deref(), event.sequence.is_some());
+        let aggregate = event.message.aggregate_id.as_deref();
+        let is_sequenced = event.sequence.is_some();
         let order = if aggregate.is_some() { orders.of(destination) } else { Order::None };
         // A failure does not block events without a sequence, so they need not wait for confirmations.
         let new_run = || Run { events: vec![index], one_by_one: is_sequenced && order == Order::Strict };

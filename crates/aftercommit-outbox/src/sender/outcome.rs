@@ -81,7 +81,8 @@ impl PublishOutcome {
     }
 
     pub(crate) fn unanswered(index: usize) -> Self {
-        let (destination, reason) = (Destination::new("orders"), "cut".to_owned());
+        let destination = Destination::new("orders");
+        let reason = "cut".to_owned();
         let error = PublishError::Unknown { destination, reason, source: None };
         Self { index, result: Some(Err(error)) }
     }

@@ -182,7 +182,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stall_ends_when_every_event_has_a_response_or_it_expires() {
-        let (stalled, destination) = (StalledDestinations::default(), Destination::new("orders"));
+        let stalled = StalledDestinations::default();
+        let destination = Destination::new("orders");
         let events: Vec<_> = ["1", "2"]
             .map(|id| Claimed::new(id, destination.clone(), Message::new("{}")))
             .into_iter()
@@ -209,8 +210,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_stalled_routing_keys_stall_the_whole_name() {
-        let (stalled, other) =
-            (StalledDestinations::default(), Destination::new("payments").with_routing_key("1"));
+        let stalled = StalledDestinations::default();
+        let other = Destination::new("payments").with_routing_key("1");
         let keys: Vec<_> = (0..COLLAPSE_AT_KEYS)
             .map(|key| Destination::new("orders").with_routing_key(key.to_string()))
             .collect();

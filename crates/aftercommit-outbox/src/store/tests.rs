@@ -48,8 +48,8 @@ impl OutboxStore for Minimal {
 #[test]
 fn store_that_cannot_schedule_refuses_and_appends_nothing() {
     use futures_util::FutureExt as _;
-    let (mut db, event) =
-        (Vec::new(), Event::new(Destination::new("orders"), Message::new("{}").with_id("1")));
+    let mut db = Vec::new();
+    let event = Event::new(Destination::new("orders"), Message::new("{}").with_id("1"));
     let scheduled =
         Minimal.schedule(&mut db, &[event.unwrap()], SystemTime::UNIX_EPOCH).now_or_never().unwrap();
     let cancelled = Minimal.cancel(&mut db, "1").now_or_never().unwrap();

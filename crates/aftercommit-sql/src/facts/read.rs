@@ -22,7 +22,8 @@ use crate::{deployments, outbox_backlog};
 const CALL: &str = "reading the status";
 
 pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreError> {
-    let (dialect, clock) = (tables.0.dialect(), &tables.0.dialect().clock);
+    let dialect = tables.0.dialect();
+    let clock = &tables.0.dialect().clock;
     let times = |columns: &[&str]| list(columns.iter().copied().map(clock.micros_of));
     let observed = format!(
         "SELECT consumer_name, source, instance, conditions FROM {{conditions}} WHERE seen_at >= {}",
@@ -72,7 +73,8 @@ pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
 }
 
 pub(super) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> {
-    let (dialect, clock) = (db.dialect(), &db.dialect().clock);
+    let dialect = db.dialect();
+    let clock = &db.dialect().clock;
     // The concatenation keeps the planner from reading the whole table in the order of an index.
     let stored = format!(
         "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \

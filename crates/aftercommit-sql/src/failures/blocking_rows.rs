@@ -96,7 +96,8 @@ impl BlockingRows for dyn Executor + '_ {
 
     async fn postpone(&mut self, owner: &str, keys: BTreeMap<KeyId, Duration>) -> Result<(), StoreError> {
         let dialect = self.dialect();
-        let (by_key, owner) = (dialect.using("PRIMARY"), (dialect.text)(owner));
+        let by_key = dialect.using("PRIMARY");
+        let owner = (dialect.text)(owner);
         let sql = Vec::from_iter(keys.into_iter().map(|(key, delay)| {
             let due = dialect.clock.after(delay);
             format!("UPDATE {{failure_keys}} {by_key} SET owner = NULL, due_at = {due} WHERE key_id = '{key}' AND owner = {owner}")

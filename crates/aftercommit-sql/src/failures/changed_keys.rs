@@ -133,14 +133,16 @@ impl<'a> ChangedKeys<'a> {
         db: &mut D,
         newest: Vec<Listed>,
     ) -> Result<(), StoreError> {
-        let (began, known) = (Instant::now(), self.cache.next_id);
+        let began = Instant::now();
+        let known = self.cache.next_id;
         let next_id = newest.iter().map(|(id, _)| id + 1).fold(known.max(1), i64::max);
         let older = self.update(db, &NEWEST, newest).await?;
         self.cache.next_id = next_id;
         self.cache.unlisted.push(known..older.end);
         while let Some(ids) = self.next_unlisted() {
             if began.elapsed() >= MAX_REFRESH {
-                let (consumer, checked) = (&self.scope.consumer, self.cache.listed_rows);
+                let consumer = &self.scope.consumer;
+                let checked = self.cache.listed_rows;
                 tracing::info!(%consumer, checked, "checking stored messages for a changed ordering key");
                 let what =
                     format!("still checking stored messages for a changed ordering key, {checked} so far");

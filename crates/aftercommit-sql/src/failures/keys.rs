@@ -61,7 +61,8 @@ pub(super) fn first_waiting(
     order: Order,
     limit: usize,
 ) -> String {
-    let (index, order) = (dialect.using(order.index), order.columns);
+    let index = dialect.using(order.index);
+    let order = order.columns;
     // To read in the order of the index, MySQL needs its first column in ORDER BY, and MariaDB needs it left out.
     let rows = if dialect.is_mysql {
         format!("waiting_key = {key} ORDER BY /*!80000 waiting_key, */")
@@ -116,8 +117,9 @@ pub(super) fn reschedule(
     condition: &str,
 ) -> String {
     let first = |column, order| first_waiting(dialect, column, "k.key_id", order, 1);
-    let (now, recheck, dead) =
-        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(dialect, scope));
+    let now = dialect.clock.now;
+    let recheck = dialect.clock.after(DEAD_RECHECK);
+    let dead = blocking_dead_letter(dialect, scope);
     let [due_at, id] = ["due_at", "id"].map(|column| {
         let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first(column, order));
         format!(
@@ -134,8 +136,9 @@ pub(super) fn reschedule(
         (format!("CASE {all_are_due} WHEN {due_at} > {now} THEN {due_at} END"), "first_id".to_owned())
     };
     let sequence = first("sequence", IN_ORDER);
-    let (delete, by_key, keys) =
-        (delete_empty_keys(dialect, keys, condition), dialect.using("PRIMARY"), has_key(keys));
+    let delete = delete_empty_keys(dialect, keys, condition);
+    let by_key = dialect.using("PRIMARY");
+    let keys = has_key(keys);
     format!(
         "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = {first_id}, \
          next_sequence = CASE WHEN k.aggregate_id IS NOT NULL THEN nullif(({sequence}), 0) END, \

@@ -125,7 +125,8 @@ fn release_and_renew(dialect: &Dialect, scope: &Scope, request: &LeaseRequest) -
 }
 
 fn acquire(dialect: &Dialect, request: &LeaseRequest, keys: &str) -> String {
-    let (owner, expiry) = ((dialect.text)(&request.owner), dialect.clock.after(request.duration));
+    let owner = (dialect.text)(&request.owner);
+    let expiry = dialect.clock.after(request.duration);
     format!(
         "UPDATE {{failure_keys}} {} SET owner = {owner}, due_at = {expiry} WHERE {keys}",
         dialect.using("PRIMARY")
@@ -188,7 +189,8 @@ async fn lock_due_keys(
     request: &LeaseRequest,
     hint: &ScanHint<OffsetDateTime>,
 ) -> Result<Vec<Row>, StoreError> {
-    let (dialect, limit) = (db.dialect(), request.limits.keys.max(MIN_DUE_KEYS));
+    let dialect = db.dialect();
+    let limit = request.limits.keys.max(MIN_DUE_KEYS);
     let not_kept =
         if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
     let sql = |from| {
@@ -266,7 +268,9 @@ fn heads_of(dialect: &Dialect, keys: &[(LeasedKey, Rule)], per_key: usize) -> St
 }
 
 fn head(row: &Row) -> Option<(KeyId, Head)> {
-    let (id, sequence, size) = (row.int(1)?, row.int(2)?, row.int(3)?.try_into().unwrap_or(0));
+    let id = row.int(1)?;
+    let sequence = row.int(2)?;
+    let size = row.int(3)?.try_into().unwrap_or(0);
     let [is_due, is_retry, has_key] = [4, 5, 6].map(|column| row.is_true(column));
     Some((KeyId::parse(row.text(0)?)?, Head { id, sequence, size, is_due, is_retry, has_key }))
 }

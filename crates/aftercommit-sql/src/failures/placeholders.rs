@@ -28,7 +28,8 @@ pub(super) fn dead_letter_of(mark: &str) -> String {
 pub(super) fn insert(dialect: &Dialect, dead_letter: i64) -> String {
     const COPIED: &str =
         "consumer_name, source, event_type, key_id, stored_at, size, message_key, envelope, body";
-    let (never, explanation) = (dialect.clock.after(MAX_AGE), (dialect.text)(EXPLANATION));
+    let never = dialect.clock.after(MAX_AGE);
+    let explanation = (dialect.text)(EXPLANATION);
     let copied = list(COPIED.split(", ").map(|column| format!("d.{column}")));
     let fingerprint = format!("'placeholder-{dead_letter}'");
     format!(

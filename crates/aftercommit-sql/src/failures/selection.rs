@@ -106,7 +106,8 @@ pub(super) fn choose(candidates: &[Candidate], limits: Limits) -> Vec<(KeyId, i6
         is_needed
     });
     let mut next: BinaryHeap<_> = needed.filter_map(|key| entry(key, 0)).collect();
-    let (mut chosen, mut bytes) = (Vec::new(), 0_usize);
+    let mut chosen = Vec::new();
+    let mut bytes = 0_usize;
     // A key's early events are not in the order of their ids, so a row is sorted by the highest id up to it.
     let mut highest = vec![i64::MIN; candidates.len()];
     while chosen.len() < limits.rows

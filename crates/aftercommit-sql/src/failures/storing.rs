@@ -120,7 +120,8 @@ pub(crate) async fn store(
     transition: &Transition,
 ) -> Result<(), StoreError> {
     const CALL: &str = "storing a failed message";
-    let (dialect, gap) = (db.dialect(), transition.gap.as_ref());
+    let dialect = db.dialect();
+    let gap = transition.gap.as_ref();
     let key = gap.map_or(record.key_id, |gap| scope.aggregate_key_id(&gap.aggregate));
     let may_have_successor = transition.delay.is_none() && row.is_some() && scope.blocks_keys;
     if may_have_successor {
@@ -206,12 +207,14 @@ fn lock_key(
     gap: Option<&Gap>,
 ) -> String {
     let [consumer, source] = [scope.consumer.as_str(), &scope.source].map(dialect.text);
-    let (due, is_scheduled) = (dialect.clock.after(delay.unwrap_or_default()), delay.is_some());
+    let due = dialect.clock.after(delay.unwrap_or_default());
+    let is_scheduled = delay.is_some();
     let gap = gap.map_or_else(
         || "NULL, NULL".to_owned(),
         |gap| format!("{}, {}", (dialect.text)(&gap.aggregate), gap.sequence),
     );
-    let (k, on_duplicate) = ("{failure_keys}", dialect.on_duplicate("key_id"));
+    let k = "{failure_keys}";
+    let on_duplicate = dialect.on_duplicate("key_id");
     let [new_due, new_next] = ["due_at", "next_sequence"].map(|column| dialect.inserted(column));
     format!(
         "INSERT INTO {k} (key_id, consumer_name, source, partition_id, due_at, aggregate_id, next_sequence) \
@@ -330,7 +333,8 @@ async fn write_waiting(
 }
 
 fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (String, Vec<Value>) {
-    let (mut columns, mut names) = (Columns::default(), String::new());
+    let mut columns = Columns::default();
+    let mut names = String::new();
     let rows = list(records.iter().map(|record| {
         columns.identity(record, record.key_id);
         columns.set("state", "'waiting'");

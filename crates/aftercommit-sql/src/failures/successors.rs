@@ -35,7 +35,8 @@ pub(super) fn awaiting(dialect: &Dialect, key: &str) -> String {
     } else {
         format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id DESC,")
     };
-    let (has_none, index) = (has_none(), dialect.using("dead_in_order"));
+    let has_none = has_none();
+    let index = dialect.using("dead_in_order");
     format!(
         "(SELECT CASE WHEN {has_none} THEN id END FROM {{failures}} {index} WHERE {rows} id DESC LIMIT 1)"
     )

@@ -29,7 +29,8 @@ pub(crate) async fn list(
     limit: usize,
 ) -> Result<Vec<OutboxEntry>, StoreError> {
     const CALL: &str = "listing scheduled events";
-    let (matches, limit) = (matching(db.dialect(), filter), row_limit(limit));
+    let matches = matching(db.dialect(), filter);
+    let limit = row_limit(limit);
     let sql = format!(
         "SELECT {COLUMNS} FROM {{scheduled}} WHERE {matches} ORDER BY not_before, position LIMIT {limit}"
     );
@@ -37,7 +38,8 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
-    let (matches, age) = (matching(db.dialect(), filter), age(db.dialect()));
+    let matches = matching(db.dialect(), filter);
+    let age = age(db.dialect());
     let all = format!(
         "SELECT destination, 'pending' AS status, 0 AS attempts, {age} AS age, NULL AS waiting FROM {{scheduled}} WHERE {matches}"
     );
@@ -47,7 +49,8 @@ pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Ve
 pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<Message>, StoreError> {
     const CALL: &str = "reading a scheduled event";
     let names = format!("event_id, event_type, aggregate_id, occurred_at, {MESSAGE}");
-    let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
+    let columns = columns(db.dialect(), &names);
+    let id = db.dialect().search_text(id);
     let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{scheduled}} WHERE event_id = {id}")).await?;
     Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
 }
@@ -61,7 +64,8 @@ pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), S
 
 /// Waits for a locked event instead of skipping it, because a relay may lock more events than it moves.
 pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-    let (db, dialect) = (outbox.database(), outbox.database().dialect());
+    let db = outbox.database();
+    let dialect = outbox.database().dialect();
     let rows = if batch.dry_run {
         db.scan(CANCELLING, &select(dialect, COLUMNS, batch)).await?
     } else if let Some(any_of) = dialect.any_of {
@@ -77,7 +81,8 @@ pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Ve
 }
 
 fn select(dialect: &Dialect, columns: &str, Batch { filter, after, most, .. }: &Batch) -> String {
-    let (matches, limit) = (matching(dialect, filter), row_limit(*most));
+    let matches = matching(dialect, filter);
+    let limit = row_limit(*most);
     format!(
         "SELECT {columns} FROM {{scheduled}} WHERE {matches} AND position > {after} ORDER BY position LIMIT {limit}"
     )
@@ -86,7 +91,9 @@ fn select(dialect: &Dialect, columns: &str, Batch { filter, after, most, .. }: &
 /// Locks by the primary key, because a locking scan would wait for unrelated events. It replaces those that a relay moves meanwhile,
 /// because callers take a short batch for the last one.
 async fn cancel_on_mysql(db: &dyn Database, mut left: Batch) -> Result<Vec<Row>, StoreError> {
-    let (dialect, mut db, mut cancelled) = (db.dialect(), db.executor().await?, Vec::new());
+    let dialect = db.dialect();
+    let mut db = db.executor().await?;
+    let mut cancelled = Vec::new();
     let id = |row: &Row| (dialect.bytes)(&row.bytes(1).unwrap_or_default());
     loop {
         let found = db.write(CANCELLING, &select(dialect, "position, event_id", &left), &[]).await?;

@@ -75,8 +75,11 @@ impl MySqlUrl {
             return Err(invalid("it must look like mysql://user:password@host:port/database"));
         }
         check_password_encoding(&url).map_err(unencoded)?;
-        let (mut connect_timeout, mut pool_timeout, mut pool_size) = (None, None, None);
-        let (mut for_driver, mut session) = (Vec::new(), Session::default());
+        let mut connect_timeout = None;
+        let mut pool_timeout = None;
+        let mut pool_size = None;
+        let mut for_driver = Vec::new();
+        let mut session = Session::default();
         let mut allows_cleartext = false;
         for (key, value) in url.query_pairs().into_owned() {
             let invalid_value = || invalid(format!("invalid value for query key {key:?}"));

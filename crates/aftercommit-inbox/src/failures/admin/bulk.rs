@@ -73,13 +73,16 @@ impl Run<'_> {
         &mut self,
         mut progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Option<End>, StoreError> {
-        let (store, query, bulk) = (&self.failures.store, self.query, self.bulk);
+        let store = &self.failures.store;
+        let query = self.query;
+        let bulk = self.bulk;
         let Some(span) = bulk.stop.run_until_cancelled(self.failures.span(query)).await else {
             return Ok(None);
         };
         let Some(mut span) = span? else { return Ok(Some(End::Silence)) };
         let (size, interval) = bulk.pace();
-        let (mut left, mut due) = (query.limit.unwrap_or(usize::MAX), Instant::now());
+        let mut left = query.limit.unwrap_or(usize::MAX);
+        let mut due = Instant::now();
         while span.first <= span.last {
             if left == 0 {
                 return Ok(Some(End::Limit));
@@ -107,7 +110,9 @@ impl Run<'_> {
         batch: &'b [FailureEntry],
         span: Span,
     ) -> Result<Vec<(&'b FailureEntry, Outcome)>, StoreError> {
-        let (mut planned, mut replay, mut discard) = (Vec::new(), Vec::new(), Vec::new());
+        let mut planned = Vec::new();
+        let mut replay = Vec::new();
+        let mut discard = Vec::new();
         let mut discarded = Vec::new();
         for (entry @ FailureEntry { row, letter, source, .. }, objection) in
             batch.iter().zip(self.objections(batch).await?)

@@ -51,8 +51,10 @@ impl StoredFailures {
         let Some(mut taking) = stop.run_until_cancelled(letters.take(filter)).await.transpose()? else {
             return Ok(Imported::default());
         };
-        let (scope, progress) = (&Scope::of(&letters.subscription), &progress);
-        let (imported, duplicates) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let scope = &Scope::of(&letters.subscription);
+        let progress = &progress;
+        let imported = &AtomicU64::new(0);
+        let duplicates = &AtomicU64::new(0);
         let totals = &|| Imported {
             imported: imported.load(Ordering::Relaxed),
             duplicates: duplicates.load(Ordering::Relaxed),
@@ -101,7 +103,8 @@ fn record(scope: &Scope, Seen { letter, message: dead_letter }: &Seen) -> Record
 /// Identifies a dead letter without an id by where and when it failed. Returns `None` if neither is known, because equal messages
 /// must not share a row.
 fn failure_id(letter: &Letter, message: &Message) -> Option<MessageId> {
-    let (failed_at, origin) = (letter.last_failed_at.or(letter.first_failed_at), &message.origin);
+    let failed_at = letter.last_failed_at.or(letter.first_failed_at);
+    let origin = &message.origin;
     if failed_at.is_none() && origin.position.is_none() {
         return None;
     }

@@ -80,7 +80,8 @@ pub trait SequenceStore: InboxStore {
         consumer: &ConsumerName,
         aggregates: &[String],
     ) -> Result<Vec<i64>, StoreError> {
-        let (mut session, mut numbers) = (self.open().await?, Vec::new());
+        let mut session = self.open().await?;
+        let mut numbers = Vec::new();
         for aggregate in aggregates {
             session.begin().await?;
             numbers.push(

@@ -123,8 +123,8 @@ impl Source {
     fn report(&mut self, instance: &mut Instance, clock: u64) {
         let Instance { id, watermark, counts, unsettled, buffered, recorded, .. } = instance;
         if let Some((at, delivered)) = *recorded {
-            let (settled, is_idle) =
-                (counts.received - unsettled.len() as u64, unsettled.is_empty() && buffered.is_empty());
+            let settled = counts.received - unsettled.len() as u64;
+            let is_idle = unsettled.is_empty() && buffered.is_empty();
             watermark.observe(
                 at,
                 self.progress(),
@@ -137,7 +137,8 @@ impl Source {
             *id += 1;
         }
         let known = self.rows.get(id).map_or_else(|| self.summary().consumed_through, |row| row.consumed);
-        let (delivered, consumed) = (watermark.delivered_through, watermark.consumed_through);
+        let delivered = watermark.delivered_through;
+        let consumed = watermark.consumed_through;
         self.rows.insert(*id, Row { delivered, consumed: consumed.or(known), expires: time(clock + EXPIRY) });
         let is_passed = |at: &OffsetDateTime| {
             self.rows.values().all(|row| row.expires <= *at || row.consumed > Some(*at))
@@ -248,8 +249,8 @@ impl Model {
 fn run(seed: u64, kinds: &[Kind], cutoff: fn(&Recorded) -> Option<OffsetDateTime>) -> (usize, usize) {
     let (random, (inbox, by_age, applied, recent)) = (StdRng::seed_from_u64(seed), Default::default());
     let mut model = Model { random, now: 0, skew: 0, inbox, by_age, applied, duplicate_effects: 0, recent };
-    let (mut sources, mut largest) =
-        (Vec::from_iter(kinds.iter().map(|&kind| Source { kind, ..Source::default() })), 0);
+    let mut sources = Vec::from_iter(kinds.iter().map(|&kind| Source { kind, ..Source::default() }));
+    let mut largest = 0;
     for now in 0..FAULT_PERIOD + STEADY_PERIOD {
         model.now = now;
         if model.fault(100) {

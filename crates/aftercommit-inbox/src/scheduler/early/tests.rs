@@ -92,7 +92,8 @@ async fn event_is_overdue_only_after_the_timeout_and_a_redelivery() {
 
 #[tokio::test(start_paused = true)]
 async fn progress_restarts_the_timeout() {
-    let (mut held, mut event) = (held(Order::PerSource), delivery("a4", Some("a")));
+    let mut held = held(Order::PerSource);
+    let mut event = delivery("a4", Some("a"));
     event.redelivered = Redelivered::Yes;
     held.observe("a", 0, Instant::now());
     advance(TIMEOUT).await;

@@ -28,7 +28,8 @@ fn in_a_minute() -> Until {
 
 #[tokio::test(start_paused = true)]
 async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
-    let (dispatch, connection) = (dispatch(1), Connection::default());
+    let dispatch = dispatch(1);
+    let connection = Connection::default();
     for (id, key) in [("3", "k"), ("other", "o"), ("4", "k")] {
         dispatch.push([connection.delivery(id, key)]);
     }
@@ -49,7 +50,8 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
 
 #[tokio::test(start_paused = true)]
 async fn held_deliveries_are_lost_with_their_connection() {
-    let (dispatch, connection) = (dispatch(1), Connection::default());
+    let dispatch = dispatch(1);
+    let connection = Connection::default();
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
     assert_eq!(dispatch.lock().holds.size().0, 0, "lost deliveries use no prefetch slot");
@@ -63,7 +65,8 @@ async fn held_deliveries_are_lost_with_their_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_key_unblocks_without_a_redelivery() {
-    let (dispatch, connection) = (dispatch(1), Connection::default());
+    let dispatch = dispatch(1);
+    let connection = Connection::default();
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
     let start = Instant::now();
     connection.end();
@@ -75,7 +78,9 @@ async fn lost_key_unblocks_without_a_redelivery() {
 /// Models a queue lease whose loss is detected only when the message is leased again.
 #[tokio::test(start_paused = true)]
 async fn redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
-    let (dispatch, first, others) = (dispatch(1), Connection::default(), Connection::default());
+    let dispatch = dispatch(1);
+    let first = Connection::default();
+    let others = Connection::default();
     block(&dispatch, in_a_minute(), vec![first.delivery("1", "k"), others.delivery("2", "k")]);
     first.end();
     dispatch.push([others.delivery("1", "k")]);
@@ -85,7 +90,9 @@ async fn redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
 /// Models a key that moved between partitions, each of which has its own connection.
 #[tokio::test(start_paused = true)]
 async fn later_delivery_does_not_overtake_those_of_a_live_connection() {
-    let (dispatch, ended, other) = (dispatch(1), Connection::default(), Connection::default());
+    let dispatch = dispatch(1);
+    let ended = Connection::default();
+    let other = Connection::default();
     block(&dispatch, in_a_minute(), vec![ended.delivery("1", "k"), other.delivery("2", "k")]);
     ended.end();
     dispatch.push([other.delivery("3", "k")]);
@@ -94,7 +101,8 @@ async fn later_delivery_does_not_overtake_those_of_a_live_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn key_unblocks_when_its_dead_letter_is_published() {
-    let (dispatch, connection) = (Arc::new(dispatch(1)), Connection::default());
+    let dispatch = Arc::new(dispatch(1));
+    let connection = Connection::default();
     let (key_guard, until) = dead_letter_guard(&dispatch);
     block(&dispatch, until, Vec::new());
     dispatch.push([connection.delivery("2", "k")]);
@@ -115,7 +123,8 @@ async fn key_unblocks_when_its_dead_letter_is_published() {
 
 #[tokio::test(start_paused = true)]
 async fn closing_returns_a_blocked_key_in_order() {
-    let (dispatch, connection) = (dispatch(1), Connection::default());
+    let dispatch = dispatch(1);
+    let connection = Connection::default();
     dispatch.push([connection.delivery("2", "k")]);
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
 
@@ -127,7 +136,8 @@ async fn closing_returns_a_blocked_key_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_later_delivery_does_not_unblock_a_key_before_its_dead_letter() {
-    let (dispatch, earlier) = (Arc::new(dispatch(1)), Connection::default());
+    let dispatch = Arc::new(dispatch(1));
+    let earlier = Connection::default();
     let (key_guard, until) = dead_letter_guard(&dispatch);
     block(&dispatch, until, vec![earlier.delivery("2", "k")]);
     earlier.end();
@@ -139,7 +149,8 @@ async fn lost_later_delivery_does_not_unblock_a_key_before_its_dead_letter() {
 
 #[test]
 fn one_probe_has_room_beside_any_number_of_retries() {
-    let (dispatch, now) = (dispatch(1), Instant::now());
+    let dispatch = dispatch(1);
+    let now = Instant::now();
     block(&dispatch, in_a_minute(), (0..90).map(|_| delivery("retry", Some("k"))).collect());
     let mut scheduler = dispatch.lock();
     let job = |id| Job::new(MessageId::new(id).unwrap(), Arc::default(), delivery(id, None));

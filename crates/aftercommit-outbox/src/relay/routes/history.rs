@@ -115,7 +115,8 @@ impl History {
         // An event in flight may have been sent before the route was back, and be marked as published at any later time.
         self.store.revoke_claims(GRACE).await?;
         let until = self.store.now().await?;
-        let (since, mut events) = (self.verified_at.unwrap_or(until), 0);
+        let since = self.verified_at.unwrap_or(until);
+        let mut events = 0;
         while !stop.is_cancelled() {
             let found = self.store.republish(since..=until, BATCH).await?;
             self.metrics.republished(found);

@@ -73,7 +73,8 @@ pub(super) async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]
     if inbox.allows(table, privileges).await? {
         return Ok(());
     }
-    let (name, privileges) = (inbox.0.tables.fill(table), privileges.join(", "));
+    let name = inbox.0.tables.fill(table);
+    let privileges = privileges.join(", ");
     let user = inbox.select("checking privileges", "SELECT current_user()", &[]).await?;
     let (user, host) = user.first().and_then(|row| row.text(0)?.rsplit_once('@')).unwrap_or_default();
     let grant = format!("GRANT {privileges} ON {name} TO {}@{}", backquoted(user), backquoted(host));
@@ -100,11 +101,12 @@ async fn non_transactional(inbox: &MySqlInbox) -> Result<(Vec<Unsafe>, Vec<Findi
     };
     let sql = format!("{} UNION {} ORDER BY 1, 2", tables(&inbox.0.schema_sql()), tables("database()"));
     let rows = inbox.select("checking the tables' storage engines", &sql, &[]).await?;
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for row in rows {
         let table = [0, 1].map(|column| backquoted(&row.string(column))).join(".");
-        let (place, fix) =
-            (format!("{table} uses {}", row.string(2)), format!("run ALTER TABLE {table} ENGINE = InnoDB"));
+        let place = format!("{table} uses {}", row.string(2));
+        let fix = format!("run ALTER TABLE {table} ENGINE = InnoDB");
         if row.is_true(3) && migrate::is_own(inbox, &row.string(1)) {
             let what = "its rows stay when their transaction rolls back";
             own.push(("non_transactional_tables", Finding::refuse(place, what, fix)));

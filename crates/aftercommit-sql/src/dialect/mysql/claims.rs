@@ -32,7 +32,8 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub(super) fn new(options: &MySqlInboxOptions) -> Self {
-        let (is_plain, has_unfinished) = (options.is_plain, options.is_plain && options.handlers_may_commit);
+        let is_plain = options.is_plain;
+        let has_unfinished = options.is_plain && options.handlers_may_commit;
         // A duplicate's claim writes the smaller numbers.
         Self {
             token: rand::random_range(3..=i64::MAX),
@@ -77,7 +78,8 @@ impl Transaction {
     }
 
     fn rows(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        let (consumer, token) = (text(consumer.as_str()), self.unfinished());
+        let consumer = text(consumer.as_str());
+        let token = self.unfinished();
         list(ids.iter().map(|id| format!("({consumer}, {}, {token})", text(id.as_str()))))
     }
 

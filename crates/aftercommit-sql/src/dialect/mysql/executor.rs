@@ -30,7 +30,8 @@ const DEADLOCK_RETRIES: usize = 3;
 /// Replaces each `$n` with `?`, and returns the values in that order. Text is sent as bytes, which the server does not convert.
 fn positional(sql: &str, values: &[Value]) -> (String, Vec<Value>) {
     let mut parts = sql.split('$');
-    let (mut replaced, mut ordered) = (parts.next().unwrap_or_default().to_owned(), Vec::new());
+    let mut replaced = parts.next().unwrap_or_default().to_owned();
+    let mut ordered = Vec::new();
     for part in parts {
         let (number, rest) = part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
         let value = number.parse::<usize>().ok().and_then(|number| values.get(number.checked_sub(1)?));
@@ -57,7 +58,8 @@ impl MySqlSession {
 
     /// [`script`](Self::script) on an idle session, with the driver's error.
     pub(super) async fn try_script(&mut self, statements: &str) -> Result<Vec<Row>, sqlx::Error> {
-        let (shared, mut retries) = (&self.shared, 0);
+        let shared = &self.shared;
+        let mut retries = 0;
         let sql = format!("{}; {}; {}", shared.sql.begin, shared.tables.fill(statements), shared.sql.commit);
         loop {
             let response = self.send(sql.clone()).await;
@@ -167,7 +169,8 @@ impl Executor for MySqlSession {
                 .iter()
                 .map(|value| if let Value::Bytes(Some(bytes)) = value { bytes.len() } else { 0 })
                 .sum();
-            let (phase, limit) = (self.phase, self.start_call());
+            let phase = self.phase;
+            let limit = self.start_call();
             // As on a full disk, the message waits for the operator.
             let checked =
                 tokio::time::timeout(limit, packet::check(self.conn(), call, bytes, Fault::Full)).await;

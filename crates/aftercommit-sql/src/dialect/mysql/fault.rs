@@ -56,7 +56,8 @@ pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
 
 pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault> {
     let found = error.try_downcast_ref::<MySqlDatabaseError>()?;
-    let (number, state) = (found.number(), found.code().unwrap_or_default());
+    let number = found.number();
+    let state = found.code().unwrap_or_default();
     if CONFLICT.contains(&number) || state == "40001" {
         Some(Fault::Conflict)
     } else if FULL.contains(&number) {

@@ -64,7 +64,8 @@ impl LeaseStore for MySqlInbox {
         };
         let wanted =
             format!("WITH w (n, consumer, id, own) AS ({})", DIALECT.rows(keys.iter().enumerate().map(row)));
-        let (end, record) = (DIALECT.clock.after(duration), find(DIALECT.record(), "messages"));
+        let end = DIALECT.clock.after(duration);
+        let record = find(DIALECT.record(), "messages");
         // Each assignment sees the earlier ones, so the expiry is last.
         let changes = [
             ("attempts", "attempts + 1"),

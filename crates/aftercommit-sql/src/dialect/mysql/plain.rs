@@ -123,7 +123,8 @@ impl MySqlSession {
 
     /// Returns whether the claims are committed. It locks no row unless they are, because others may have claimed the ids since.
     async fn find_committed(&mut self, transaction: Transaction) -> Result<bool, sqlx::Error> {
-        let (mut is_committed, running) = (false, self.plain.running.take());
+        let mut is_committed = false;
+        let running = self.plain.running.take();
         for (consumer, ids) in std::mem::take(&mut self.plain.claims) {
             let held = transaction.holds(&consumer, &Vec::from_iter(&ids));
             if self.try_script(&format!("SELECT 1 FROM {{messages}} WHERE {held}")).await?.is_empty() {

@@ -29,8 +29,9 @@ impl RetentionStore for MySqlInbox {
     }
 
     async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-        let (consumer, seconds, archives) =
-            (text(report.consumer.as_str()), report.retention.as_secs_f64(), report.archives);
+        let consumer = text(report.consumer.as_str());
+        let seconds = report.retention.as_secs_f64();
+        let archives = report.archives;
         let [quiet, interval] = [report.quiet, report.interval].map(|age| DIALECT.clock.ago(age));
         let is_quiet =
             format!("consumer_name = {consumer} AND NOT {} AND behind_at <= {quiet}", report.is_behind);
@@ -52,7 +53,8 @@ impl RetentionStore for MySqlInbox {
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
         const CALL: &str = "pruning inbox records";
-        let (consumer, after) = (text(prune.consumer.as_str()), text(cursor.as_deref().unwrap_or_default()));
+        let consumer = text(prune.consumer.as_str());
+        let after = text(cursor.as_deref().unwrap_or_default());
         let is_expired = format!(
             "processed_at < {} AND {}",
             DIALECT.clock.at(prune.before),

@@ -26,7 +26,8 @@ pub(super) fn detect_interruption() -> [String; 2] {
             "(SELECT variable_value FROM information_schema.global_status WHERE variable_name = ''rpl_semi_sync_master_{name}'')"
         )
     };
-    let (count, is_on) = (status("no_tx"), status("status"));
+    let count = status("no_tx");
+    let is_on = status("status");
     [
         format!("SET @aftercommit_no_tx = {count} + 0"),
         format!(

@@ -219,7 +219,8 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let (rows, record) = (DIALECT.of_messages(consumer, ids), DIALECT.record());
+        let rows = DIALECT.of_messages(consumer, ids);
+        let record = DIALECT.record();
         let sql = format!("SELECT message_id FROM {{messages}} WHERE {rows} AND {record} IS NOT NULL");
         let found = self.script("looking up inbox records", &sql).await?;
         if !found.is_empty() {

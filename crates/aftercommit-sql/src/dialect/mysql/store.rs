@@ -253,8 +253,8 @@ async fn without_tls(
     handshake: &StoreError,
 ) -> Result<MySqlConnectOptions, StoreError> {
     const FIX: &str = "give the server an X.509 version 3 certificate and TLS 1.2 or later";
-    let (plain, reason) =
-        (server.ssl_mode(MySqlSslMode::Disabled), handshake.source().map(chain).unwrap_or_default());
+    let plain = server.ssl_mode(MySqlSslMode::Disabled);
+    let reason = handshake.source().map(chain).unwrap_or_default();
     reach(&plain, timeout).await.map_err(|error| {
         let what = format!("the TLS handshake failed ({reason}), and so did a login without TLS; {FIX}");
         StoreError::new(Fault::Unavailable, what).with_source(error)

@@ -45,8 +45,9 @@ pub(super) struct Response {
 
 impl MySqlSession {
     pub(super) async fn execute(&mut self, statements: &[String]) -> Response {
-        let (sql, limit, mut completed) =
-            (self.shared.tables.fill(&statements.join("; ")), self.start_call(), 0);
+        let sql = self.shared.tables.fill(&statements.join("; "));
+        let limit = self.start_call();
+        let mut completed = 0;
         let results =
             sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(0, |earlier, done| {
                 completed += 1;

@@ -40,7 +40,8 @@ impl PgSession {
         values: &[Value],
         then: Phase,
     ) -> Result<Vec<Row>, StoreError> {
-        let (limit, sql) = (self.start_call(), AssertSqlSafe(sql));
+        let limit = self.start_call();
+        let sql = AssertSqlSafe(sql);
         let response = if values.is_empty() {
             with_timeout(limit, sqlx::raw_sql(sql).fetch_all(self.conn())).await
         } else {
@@ -188,7 +189,8 @@ impl Database for PgInbox {
 
     async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         let mut session = self.open_unchecked().await?;
-        let (sql, limit) = (session.installed.tables.fill(sql), self.options().lock_timeout + ROUND_TRIP);
+        let sql = session.installed.tables.fill(sql);
+        let limit = self.options().lock_timeout + ROUND_TRIP;
         tokio::time::timeout(limit, session.send(call, sql, &[], Phase::Idle)).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, format!("{call} failed: no response within {limit:?}")))
         })

@@ -49,8 +49,8 @@ impl Servers {
             if named_statements { server } else { server.statement_cache_capacity(0) }
         };
         let all: Vec<_> = url.servers.into_iter().map(prepare).collect();
-        let (needs_primary, timeout) =
-            (url.needs_primary || all.len() > 1, url.connect_timeout.unwrap_or(TIMEOUT));
+        let needs_primary = url.needs_primary || all.len() > 1;
+        let timeout = url.connect_timeout.unwrap_or(TIMEOUT);
         let servers = Self { all, without_search_path: url.without_search_path, needs_primary, timeout };
         let mut pool = PgPoolOptions::new().acquire_timeout(url.pool_timeout.unwrap_or(timeout.max(TIMEOUT)));
         if let Some(size) = url.pool_size {

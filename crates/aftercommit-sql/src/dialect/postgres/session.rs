@@ -294,7 +294,8 @@ impl Session for PgSession {
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "unclaim")?;
         self.claims.are_counted = false;
-        let (own_role, handler_role) = (self.role.clone(), self.current_role().await?);
+        let own_role = self.role.clone();
+        let handler_role = self.current_role().await?;
         self.switch_role(&handler_role, &own_role).await?;
         let query = sqlx::query(self.installed.sql.unclaim.clone())
             .bind(consumer.as_str())
@@ -354,7 +355,8 @@ impl Session for PgSession {
         if handler_failed && self.depth() <= IN_TRANSACTION {
             self.expect_uncommitted().await?;
         }
-        let (limit, conn) = (self.start_call(), self.conn());
+        let limit = self.start_call();
+        let conn = self.conn();
         let rollback = async {
             roll_back(conn).await?;
             if is_read_only {

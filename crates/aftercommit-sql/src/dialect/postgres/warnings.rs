@@ -42,7 +42,8 @@ pub(super) async fn detect(
         });
         return call.await.map(|()| Warned::Unknown);
     }
-    let (mut call, mut warned) = (pin!(call), Warned::No);
+    let mut call = pin!(call);
+    let mut warned = Warned::No;
     poll_fn(|context| {
         let polled = dispatcher::with_default(&DETECTORS[0], || call.as_mut().poll(context));
         if WARNED.take() {

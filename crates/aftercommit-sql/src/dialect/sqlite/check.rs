@@ -26,7 +26,8 @@ pub(super) async fn run(
     write_lock: &WriteLock,
     shared: &Shared,
 ) -> Result<(), StoreError> {
-    let (file, options) = (&*shared.file(), &shared.options);
+    let file = &*shared.file();
+    let options = &shared.options;
     let failed = |source| fault::error(file, fault::of_statement(&source), "checking the settings", source);
     warn_if_outdated(&version(conn).await.map_err(failed)?);
     migrate::check(conn, file, options).await?;

@@ -27,7 +27,8 @@ impl SqliteSession {
         sql: &str,
         values: &[Value],
     ) -> Result<Vec<Row>, StoreError> {
-        let (sql, phase) = (self.shared.tables.fill(sql), std::mem::replace(&mut self.phase, Phase::InCall));
+        let sql = self.shared.tables.fill(sql);
+        let phase = std::mem::replace(&mut self.phase, Phase::InCall);
         let response = fetch(self.conn(), sql, values).await;
         self.finish_call(call, response, fault::of_own, phase)
     }

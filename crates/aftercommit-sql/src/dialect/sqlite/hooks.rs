@@ -17,7 +17,8 @@ pub(super) struct Hooks {
 impl Hooks {
     pub(super) async fn install(conn: &mut SqliteConnection) -> Result<Self, sqlx::Error> {
         let hooks = Self::default();
-        let (armed, rolled_back) = (Arc::clone(&hooks.armed), Arc::clone(&hooks.rolled_back));
+        let armed = Arc::clone(&hooks.armed);
+        let rolled_back = Arc::clone(&hooks.rolled_back);
         let mut handle = conn.lock_handle().await?;
         handle.set_commit_hook(move || armed.load(Ordering::SeqCst));
         handle.set_rollback_hook(move || rolled_back.store(true, Ordering::SeqCst));

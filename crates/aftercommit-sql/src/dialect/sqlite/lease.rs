@@ -63,8 +63,8 @@ impl LeaseStore for SqliteInbox {
         key: &LeaseKey,
     ) -> Result<Result<(), NotHeld>, StoreError> {
         const CALL: &str = "completing a lease";
-        let (query, failed) =
-            (|sql| self.lease_query(sql, key, Duration::ZERO), |source| self.error(CALL, source));
+        let query = |sql| self.lease_query(sql, key, Duration::ZERO);
+        let failed = |source| self.error(CALL, source);
         for statement in [&self.leases().delete_first, &self.leases().complete] {
             if query(statement).execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
                 return Ok(Ok(()));

@@ -95,8 +95,10 @@ impl SqliteInbox {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
-        let (sql, sequences) = (Statements::new(&options), sequence_sql::Statements::new(&options));
-        let (leases, tables) = (lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)"), options.tables());
+        let sql = Statements::new(&options);
+        let sequences = sequence_sql::Statements::new(&options);
+        let leases = lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)");
+        let tables = options.tables();
         Self(Arc::new(Shared {
             sharing: Sharing::of(&pool, &options),
             pool,

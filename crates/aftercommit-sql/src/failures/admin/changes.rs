@@ -31,13 +31,15 @@ pub(super) async fn apply(
 ) -> Result<Vec<i64>, StoreError> {
     const CALL: &str = "changing stored messages";
     let has_leases = !discard.is_empty() && may_delete_leases(database).await?;
-    let (dialect, mut db) = (database.dialect(), database.executor().await?);
+    let dialect = database.dialect();
+    let mut db = database.executor().await?;
     let selected =
         |ids: &[i64]| format!("id IN ({}) AND {}", list(ids), conditions::is_unchanged(dialect, state, span));
     let keys = lock_keys(&mut *db, &selected(&[replay, discard].concat())).await?;
     let by_id = dialect.using("PRIMARY");
     let lock = |ids: &[i64]| lock_rows(dialect, &selected(ids), &keys);
-    let (mut changed, mut sql) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
+    let mut sql = Vec::new();
     if !replay.is_empty() {
         let rows = db.write(CALL, &lock(replay), &[]).await?;
         changed.extend(rows::ids(&rows));
@@ -70,10 +72,12 @@ pub(super) async fn apply(
 /// An instance that has loaded one of the rows neither deletes nor updates it once it is dead, and rolls its handler back.
 pub(super) async fn dead_letter(db: &mut dyn Executor, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
     const CALL: &str = "dead-lettering stored messages";
-    let (dialect, selected) = (db.dialect(), format!("id IN ({}) AND state || '' = 'retrying'", list(ids)));
+    let dialect = db.dialect();
+    let selected = format!("id IN ({}) AND state || '' = 'retrying'", list(ids));
     let keys = lock_keys(db, &selected).await?;
     let rows = db.write(CALL, &lock_rows(dialect, &selected, &keys), &[]).await?;
-    let (changed, now) = (rows::ids(&rows), dialect.clock.now);
+    let changed = rows::ids(&rows);
+    let now = dialect.clock.now;
     let mut sql = vec![format!(
         "UPDATE {{failures}} {} SET state = 'dead', due_at = {now}, last_failed_at = coalesce(last_failed_at, stored_at), {} \
          WHERE id IN ({})",
@@ -105,7 +109,8 @@ pub(in crate::failures) async fn lock_keys(
     rows: &str,
 ) -> Result<Vec<KeyId>, StoreError> {
     const CALL: &str = "locking the keys of stored messages";
-    let (dialect, k) = (db.dialect(), "{failure_keys}");
+    let dialect = db.dialect();
+    let k = "{failure_keys}";
     let select = format!(
         "SELECT key_id, min(consumer_name), min(source), min(id) FROM {{failures}} {} WHERE {rows} GROUP BY key_id ORDER BY key_id",
         dialect.using("PRIMARY")
@@ -201,7 +206,8 @@ pub(super) async fn forget_leases(
     if !may_delete_leases(database).await? {
         return Ok(());
     }
-    let (dialect, mut db) = (database.dialect(), database.executor().await?);
+    let dialect = database.dialect();
+    let mut db = database.executor().await?;
     let messages = messages_of(dialect, consumer.as_str(), ids.iter().map(|id| id.as_str()));
     db.write(CALL, &delete_leases(dialect, &messages), &[]).await?;
     db.commit(CALL, Durability::Full).await
@@ -238,7 +244,8 @@ pub(super) async fn import(
 }
 
 fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, Letter)]) -> (String, Vec<Value>) {
-    let (mut columns, mut names) = (Columns::default(), String::new());
+    let mut columns = Columns::default();
+    let mut names = String::new();
     let rows = list(letters.iter().map(|(record, letter)| {
         columns.identity(record, record.key_id);
         columns.message(dialect, scope, record);

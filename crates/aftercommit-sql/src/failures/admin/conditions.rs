@@ -81,7 +81,8 @@ pub(super) fn key_prefix(db: &dyn Database, query: &Query) -> Option<String> {
 
 /// The conditions that the name of a [group](super::search) does not decide.
 pub(super) fn within_group(db: &dyn Database, query: &Query) -> String {
-    let (dialect, contains) = (db.dialect(), db.dialect().contains);
+    let dialect = db.dialect();
+    let contains = db.dialect().contains;
     let time = time(dialect);
     let error = query.error.as_ref().map(|error| dialect.search_text(&error.to_ascii_lowercase()));
     all([

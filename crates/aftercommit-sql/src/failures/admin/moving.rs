@@ -31,7 +31,8 @@ pub(super) async fn next_batch(
         "SELECT id, size FROM {{failures}} WHERE id > {after} AND {is_unmoved} ORDER BY id LIMIT {BATCH_ROWS}"
     );
     loop {
-        let (mut batch, mut bytes) = (admin.read_batch(&next).await?, 0);
+        let mut batch = admin.read_batch(&next).await?;
+        let mut bytes = 0;
         if batch.is_empty() {
             return Ok(Vec::new());
         }
@@ -96,13 +97,16 @@ async fn move_rows(
 fn record(row: &Row, from: &Scope, to: &Scope) -> Record {
     let mut message = envelope::decode(row.text(3), row.bytes(4)).0;
     message.body = row.bytes(5);
-    let (message, id) = (Arc::new(message), row.text(2).and_then(|id| MessageId::new(id).ok()));
+    let message = Arc::new(message);
+    let id = row.text(2).and_then(|id| MessageId::new(id).ok());
     let is_derived = Record::new(from, Arc::clone(&message), id.clone()).fingerprint == row.string(1);
     Record::new(to, message, id.filter(|_| is_derived))
 }
 
 fn update(dialect: &Dialect, row: &Row, to: &Scope, Record { fingerprint, .. }: &Record) -> String {
-    let (id, is_early, was_early) = (row.count(0), row.is_true(6), row.is_true(7));
+    let id = row.count(0);
+    let is_early = row.is_true(6);
+    let was_early = row.is_true(7);
     // Under its message key, the dead letter of an early event would block the missing event.
     let key = row.bytes(4).filter(|_| !was_early);
     let key_id = key.map_or_else(|| fingerprint.clone(), |key| to.key_id(&key).to_string());

@@ -140,11 +140,13 @@ struct Successors {
 
 impl Successors {
     async fn read(admin: &Admin, consumer: &str, ids: &[&str]) -> Result<Self, StoreError> {
-        let (dialect, mut found) = (admin.0.dialect(), Self::default());
+        let dialect = admin.0.dialect();
+        let mut found = Self::default();
         if ids.is_empty() {
             return Ok(found);
         }
-        let (consumer, ids) = ((dialect.text)(consumer), list(ids.iter().map(|id| dialect.search_text(id))));
+        let consumer = (dialect.text)(consumer);
+        let ids = list(ids.iter().map(|id| dialect.search_text(id)));
         let rows = format!(
             "SELECT message_id, key_id FROM {{failures}} WHERE message_id IN ({ids}) AND message_id IS NOT NULL"
         );

@@ -20,7 +20,8 @@ pub(super) fn columns(dialect: &Dialect) -> String {
 }
 
 pub(super) fn entry(row: &Row) -> FailureEntry {
-    let (id, mut letter) = (row.int(0).unwrap_or_default(), diagnostics(row));
+    let id = row.int(0).unwrap_or_default();
+    let mut letter = diagnostics(row);
     (letter.position, letter.consumer) = (Some(id.to_string()), text(row, 1));
     letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
     (letter.event_type, letter.error, letter.attempts) = (text(row, 5), text(row, 7), row.int(8));

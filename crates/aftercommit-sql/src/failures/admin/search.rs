@@ -33,7 +33,8 @@ pub(super) async fn search(
     after: Option<Cursor>,
     limit: usize,
 ) -> Result<Vec<Cursor>, StoreError> {
-    let (db, clock) = (&*admin.0, &admin.0.dialect().clock);
+    let db = &*admin.0;
+    let clock = &admin.0.dialect().clock;
     let time = conditions::time(db.dialect());
     let (past, direction) = if query.newest_first { ("<", "DESC") } else { (">", "ASC") };
     let order = format!("ORDER BY {time} {direction}, id {direction}");
@@ -84,8 +85,8 @@ fn indexes(db: &dyn Database, query: &Query) -> Vec<Index> {
     {
         return Vec::new();
     }
-    let (key, separator) =
-        (conditions::key_prefix(db, query), format!(" || {}(9) || ", db.dialect().character));
+    let key = conditions::key_prefix(db, query);
+    let separator = format!(" || {}(9) || ", db.dialect().character);
     // With an expression of its own, the key's index is the only one that the planner can use.
     let suffix = if key.is_some() { " || ''" } else { "" };
     let index = |columns| Index {
@@ -145,7 +146,8 @@ async fn merge(
     limit: usize,
 ) -> Result<Vec<Cursor>, StoreError> {
     let Some(share) = limit.checked_div(groups.len()) else { return Ok(Vec::new()) };
-    let (dialect, share) = (admin.0.dialect(), (share + 2).min(limit));
+    let dialect = admin.0.dialect();
+    let share = (share + 2).min(limit);
     let time = (dialect.clock.micros_of)(conditions::time(dialect));
     let page = format!("ORDER BY 1 {direction}, 2 {direction} LIMIT {limit}");
     let sql = format!(

@@ -18,7 +18,8 @@ pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, Sto
         ),
         conditions::matching(&*admin.0, query),
     );
-    let (rows, mut matches) = (admin.read(&sql).await?, Matches::default());
+    let rows = admin.read(&sql).await?;
+    let mut matches = Matches::default();
     matches.consumers = rows.iter().filter_map(|row| Some((text(row, 0)?, row.count(1)))).collect();
     let spans =
         rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, row.time(4)?, row.time(5)?)));

@@ -146,7 +146,8 @@ impl Claim<'_> {
             .last()
             .filter(|_| i64::try_from(rows.len()) == Ok(window.size))
             .and_then(|row| row.time(1).zip(row.int(0)));
-        let (mut candidates, mut queues) = (Vec::new(), HashSet::new());
+        let mut candidates = Vec::new();
+        let mut queues = HashSet::new();
         for row in &rows {
             let [aggregate, destination] = [3, 4].map(|column| row.text(column).unwrap_or_default());
             match row.int(2).filter(|_| self.wanted.orders.of(destination) != Order::None) {
@@ -185,7 +186,8 @@ impl Claim<'_> {
              WHERE queue = {} AND aggregate_id > @aftercommit; SELECT @aftercommit; ",
             start.kind
         );
-        let (mut queues, mut seen) = (Vec::new(), HashSet::from([start.aggregate.clone()]));
+        let mut queues = Vec::new();
+        let mut seen = HashSet::from([start.aggregate.clone()]);
         let mut sql = format!("SET @aftercommit = CAST({} AS BINARY); ", text(&start.aggregate));
         while queues.len() < limit {
             sql += &next.repeat((queues.len() + 2).min(limit - queues.len()));
@@ -207,7 +209,8 @@ impl Claim<'_> {
         &mut self,
         mut candidates: &[Candidate],
     ) -> Result<VecDeque<(Queue, Vec<i64>)>, StoreError> {
-        let (mut open, condition) = (VecDeque::new(), format!("{DUE} AND {}", selected(self.wanted)));
+        let mut open = VecDeque::new();
+        let condition = format!("{DUE} AND {}", selected(self.wanted));
         while !candidates.is_empty() && self.remaining() > 0 {
             // If the last events wanted were tried one by one, each blocked queue would cost a round trip.
             let count = self.remaining().max(candidates.len() / 8);
@@ -303,8 +306,8 @@ impl WindowStore for MySqlOutbox {
         let (candidates, end) = claim.read_window(window).await?;
         let open = claim.take_heads(&candidates).await?;
         claim.take_following(open).await?;
-        let (events, taken) =
-            ("{events} FORCE INDEX (PRIMARY)", format!("WHERE position IN ({})", list(&claim.taken)));
+        let events = "{events} FORCE INDEX (PRIMARY)";
+        let taken = format!("WHERE position IN ({})", list(&claim.taken));
         let sql = format!(
             "UPDATE {events} SET status = 'processing', claim_token = {}, locked_until = {}, claims = least(claims, 2147483646) + 1 {taken}; \
              SELECT {COLUMNS} FROM {events} {taken}",

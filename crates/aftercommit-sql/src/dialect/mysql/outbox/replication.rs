@@ -59,7 +59,8 @@ impl MySqlOutbox {
         call: &'static str,
         statements: &str,
     ) -> Result<Vec<MySqlRow>, StoreError> {
-        let (tag, sql) = (rand::random::<u64>(), &self.inbox.0.sql);
+        let tag = rand::random::<u64>();
+        let sql = &self.inbox.0.sql;
         let [before, after] = detect_interruption();
         let sql = format!(
             "{statements}; {}; {before}; /* aftercommit {tag:016x} */ {}; {after}",

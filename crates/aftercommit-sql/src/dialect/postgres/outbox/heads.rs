@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn anchor_is_the_last_head_but_one_of_an_advancing_queue() {
-        let (heads, now) = (Heads::default(), Instant::now());
+        let heads = Heads::default();
+        let now = Instant::now();
         let claims = [(40, false), (50, true), (60, true), (70, false), (5, false), (80, true)];
         let anchors = claims.map(|(key, is_full)| {
             heads.record(head(key), is_full, now);
@@ -136,7 +137,8 @@ mod tests {
 
     #[test]
     fn only_a_slow_search_postpones_the_next() {
-        let (heads, now) = (Heads::default(), Instant::now());
+        let heads = Heads::default();
+        let now = Instant::now();
         heads.record_search(now, MAX_AGE);
         assert!(heads.may_search(now), "no queue is remembered");
         heads.record(head(40), true, now);

@@ -49,7 +49,9 @@ mod tests {
 
     #[test]
     fn prune_resumes_and_periodically_restarts() {
-        let (hint, started, time) = (PruneHint::default(), Instant::now(), OffsetDateTime::UNIX_EPOCH);
+        let hint = PruneHint::default();
+        let started = Instant::now();
+        let time = OffsetDateTime::UNIX_EPOCH;
         assert_eq!(hint.since(started), None);
         hint.record(None);
         assert_eq!(hint.since(started), None, "nothing was deleted");

@@ -85,7 +85,8 @@ async fn run(
     query: Query<'_, Postgres, PgArguments>,
     unconfirmed: &UnconfirmedCommits,
 ) -> Result<Vec<PgRow>, StoreError> {
-    let (limit, conn) = (session.start_call(), session.conn());
+    let limit = session.start_call();
+    let conn = session.conn();
     let response = with_timeout(limit, async {
         let has_standbys = sqlx::raw_sql(begin).execute(&mut *conn).await?.rows_affected() > 0;
         Ok((has_standbys, query.fetch_all(conn).await?))

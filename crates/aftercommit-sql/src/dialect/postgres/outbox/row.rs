@@ -21,9 +21,11 @@ pub(super) struct Claim {
 pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
     let is_event = |row: &PgRow| !matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None));
     let (events, others) = rows.split_at(rows.partition_point(is_event));
-    let (mut heads, mut end) = (Vec::new(), None);
+    let mut heads = Vec::new();
+    let mut end = None;
     for row in others {
-        let (time, key) = (row.try_get("next_attempt_at")?, row.try_get("position")?);
+        let time = row.try_get("next_attempt_at")?;
+        let key = row.try_get("position")?;
         if let Some(aggregate) = row.try_get("aggregate_id")? {
             let by_sequence = row.try_get::<i32, _>("attempts")? != 0;
             heads.push((
@@ -41,16 +43,24 @@ pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
 fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sqlx::Error> {
     let Some(first) = rows.first() else { return Ok(Vec::new()) };
     let at = |name| first.try_column(name).map(Column::ordinal);
-    let (event_type, schema_version, aggregate_id) =
-        (at("event_type")?, at("schema_version")?, at("aggregate_id")?);
-    let (trace_id, correlation_id, occurred_at) =
-        (at("trace_id")?, at("correlation_id")?, at("occurred_at")?);
-    let (key, user_headers, native, payload) =
-        (at("partition_key")?, at("headers")?, at("native")?, at("payload")?);
-    let (name, routing_key, id, sequence) =
-        (at("destination")?, at("routing_key")?, at("event_id")?, at("sequence")?);
-    let (attempts, claims, due, position) =
-        (at("attempts")?, at("claims")?, at("next_attempt_at")?, at("position")?);
+    let event_type = at("event_type")?;
+    let schema_version = at("schema_version")?;
+    let aggregate_id = at("aggregate_id")?;
+    let trace_id = at("trace_id")?;
+    let correlation_id = at("correlation_id")?;
+    let occurred_at = at("occurred_at")?;
+    let key = at("partition_key")?;
+    let user_headers = at("headers")?;
+    let native = at("native")?;
+    let payload = at("payload")?;
+    let name = at("destination")?;
+    let routing_key = at("routing_key")?;
+    let id = at("event_id")?;
+    let sequence = at("sequence")?;
+    let attempts = at("attempts")?;
+    let claims = at("claims")?;
+    let due = at("next_attempt_at")?;
+    let position = at("position")?;
     let read = |row: &PgRow| {
         let mut message = Message::default();
         message.event_type = row.try_get(event_type)?;

@@ -131,7 +131,8 @@ impl PgSession {
     // transaction that had already failed, and the proof has just succeeded in this one.
     pub(super) async fn commit_proved(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
-        let (limit, has_standbys) = (self.start_call(), self.claims.has_standbys);
+        let limit = self.start_call();
+        let has_standbys = self.claims.has_standbys;
         let commit = with_timeout(limit, async {
             if self.is_batch {
                 self.close_on_drop();

@@ -79,7 +79,8 @@ impl PgSession {
             "{}; SAVEPOINT aftercommit_wal; {insert}; ROLLBACK TO aftercommit_wal",
             limit_waiters(key)
         );
-        let (begin, write) = (self.installed.sql.begin_durable.as_str(), self.installed.tables.fill(&write));
+        let begin = self.installed.sql.begin_durable.as_str();
+        let write = self.installed.tables.fill(&write);
         let check = self.durability_check();
         let sql = AssertSqlSafe(format!("{begin}; {write}; {check}; COMMIT"));
         let result =

@@ -29,7 +29,8 @@ pub(super) async fn reported_parameters(
 ) -> Result<HashMap<String, String>, Error> {
     let hidden = HiddenOptions::of(server);
     let mut stream = Stream(BufferedSocket::new(transport::connect(server, &hidden).await?));
-    let (user, password) = (server.get_username(), hidden.password()?);
+    let user = server.get_username();
+    let password = hidden.password()?;
     let given = [
         ("user", Some(user)),
         ("database", server.get_database()),

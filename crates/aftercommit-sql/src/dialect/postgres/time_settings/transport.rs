@@ -42,7 +42,8 @@ pub(super) async fn connect(
     server: &PgConnectOptions,
     hidden: &HiddenOptions,
 ) -> Result<Box<dyn Socket>, Error> {
-    let (host, port) = (server.get_host().trim_matches(['[', ']']), server.get_port());
+    let host = server.get_host().trim_matches(['[', ']']);
+    let port = server.get_port();
     let upgrade = Upgrade { host, mode: server.get_ssl_mode(), hidden };
     let directory =
         server.get_socket().cloned().or_else(|| host.starts_with('/').then(|| PathBuf::from(host)));
