@@ -1,13 +1,8 @@
 //! Limits how many messages an instance handles per period.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use governor::clock::Clock;
-use governor::middleware::NoOpMiddleware;
-use governor::state::{InMemoryState, NotKeyed};
-use governor::{Quota, RateLimiter};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -31,43 +26,37 @@ impl RateLimit {
     }
 }
 
-/// The clock of the timers, which tests can pause.
-#[derive(Clone)]
-struct TokioClock;
-
-impl Clock for TokioClock {
-    type Instant = std::time::Instant;
-
-    fn now(&self) -> Self::Instant {
-        Instant::now().into_std()
-    }
+/// The generic cell rate algorithm, on tokio's clock, which tests can pause.
+pub(crate) struct Limiter {
+    interval: Duration,
+    /// How long before its turn a message may start.
+    tolerance: Duration,
+    /// The next message's turn. The mutex serves the lanes in order.
+    next_turn: Mutex<Instant>,
 }
-
-/// The mutex serves the lanes in order.
-pub(crate) struct Limiter(
-    Mutex<RateLimiter<NotKeyed, InMemoryState, TokioClock, NoOpMiddleware<std::time::Instant>>>,
-);
 
 impl Limiter {
     pub(crate) fn new(limit: RateLimit) -> Result<Self, ConfigError> {
         let RateLimit { messages, per } = limit;
-        let interval = per.checked_div(messages).filter(|interval| *interval <= MAX_INTERVAL);
-        let quota = interval.and_then(Quota::with_period).ok_or_else(|| ConfigError::Invalid {
+        let allowed = Duration::from_nanos(1)..=MAX_INTERVAL;
+        let interval = per.checked_div(messages).filter(|interval| allowed.contains(interval));
+        let interval = interval.ok_or_else(|| ConfigError::Invalid {
             what: "the rate limit",
             reason: format!("{messages} per {per:?} is out of range; use from one message per minute to one per nanosecond"),
         })?;
-        let burst =
-            u32::try_from(limit.messages_in(BURST)).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
-        Ok(Self(Mutex::new(RateLimiter::direct_with_clock(quota.allow_burst(burst), TokioClock))))
+        let burst = u32::try_from(limit.messages_in(BURST)).unwrap_or(1);
+        Ok(Self { interval, tolerance: interval * (burst - 1), next_turn: Mutex::new(Instant::now()) })
     }
 
     /// If this is cancelled, the permits that it has taken are unused.
     pub(crate) async fn acquire(&self, messages: usize) {
-        let limiter = self.0.lock().await;
+        let mut next_turn = self.next_turn.lock().await;
         for _ in 0..messages {
-            while let Err(denied) = limiter.check() {
-                sleep_until(denied.earliest_possible().into()).await;
+            let is_early = *next_turn > Instant::now() + self.tolerance;
+            if is_early {
+                sleep_until(*next_turn - self.tolerance).await;
             }
+            *next_turn = Instant::now().max(*next_turn) + self.interval;
         }
     }
 }
