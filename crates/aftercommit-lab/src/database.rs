@@ -16,12 +16,12 @@ use std::sync::Arc;
 use aftercommit::inbox::{ConsumerError, InboxAdmin};
 use aftercommit::outbox::{self, Event, RelayError};
 use aftercommit::{Broker, Failure, Lease, Message, Running, Subscription};
-use aftercommit_conformance::faults::Script;
 use aftercommit_diagnostics::DatabaseKind;
 use async_trait::async_trait;
 
 use crate::LabError;
 use crate::context::RunContext;
+use crate::crash_trigger::CrashTrigger;
 use crate::resource::Resource;
 
 /// Observes the consumer's handler.
@@ -71,7 +71,7 @@ pub(crate) trait RunDatabase: Send + Sync {
         broker: Arc<dyn Broker>,
         subscription: Subscription,
         log: Box<dyn HandlerLog>,
-        script: Script,
+        trigger: CrashTrigger,
     ) -> Result<Running, ConsumerError>;
 
     /// Starts the real consumer in lease mode.

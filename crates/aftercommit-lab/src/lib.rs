@@ -18,6 +18,7 @@ mod card;
 mod consumer_crash;
 mod context;
 mod counter;
+mod crash_trigger;
 mod database;
 mod demo;
 mod error;

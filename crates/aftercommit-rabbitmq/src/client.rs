@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use aftercommit_core::BrokerError;
 use futures_util::future::join;
-use lapin::tcp::{AsyncTcpStream, RustlsConnector};
+use lapin::tcp::AsyncTcpStream;
 use lapin::uri::{AMQPAuthority, AMQPQueryString, AMQPScheme, AMQPUri, AMQPUserInfo, SASLMechanism};
 use lapin::{Channel, Connection, ConnectionProperties};
+use rustls_connector::RustlsConnector;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -152,6 +153,31 @@ impl Client {
         }
         self.abort.cancel();
     }
+}
+
+impl AsRef<Connection> for Client {
+    fn as_ref(&self) -> &Connection {
+        &self.connection
+    }
+}
+
+/// Opens a connection to one host for the crash lab, which needs this crate's TLS. It is exempt from semver.
+///
+/// # Errors
+///
+/// The outer error is a timeout or an unusable TLS file, and the inner one is the client's.
+///
+/// # Cancel safety
+///
+/// Cancel safe: the connection attempt is aborted.
+#[doc(hidden)]
+pub async fn open_for_lab(
+    config: &Config,
+) -> Result<lapin::Result<Box<dyn AsRef<Connection> + Send + Sync>>, BrokerError> {
+    let tls = tls_connector(config).await?.map(Arc::new);
+    let hosts = config.hosts.in_order();
+    let opened = Client::open_at(config, &hosts[0], tls, "lab").await.map_err(|_| timed_out(config))?;
+    Ok(opened.map(|client| Box::new(client) as _))
 }
 
 async fn close(channel: &Channel) {

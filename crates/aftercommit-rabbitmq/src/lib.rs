@@ -24,4 +24,6 @@ mod source;
 mod topology;
 
 pub use broker::{RabbitMq, connect};
+#[doc(hidden)]
+pub use client::open_for_lab;
 pub use config::{Config, QueueType, Sasl};

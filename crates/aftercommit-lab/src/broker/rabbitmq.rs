@@ -6,10 +6,11 @@ mod server;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit::rabbitmq::open_for_lab;
 use async_trait::async_trait;
+use lapin::ErrorKind;
 use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::FieldTable;
-use lapin::{Connection, ErrorKind};
 use tokio::time::timeout;
 
 use self::server::Server;
@@ -21,6 +22,8 @@ use crate::resource::{Resource, word};
 
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+type Connection = Box<dyn AsRef<lapin::Connection> + Send + Sync>;
 
 pub(super) struct Rabbit {
     server: Server,
@@ -44,11 +47,15 @@ impl Rabbit {
         Ok(Self { server, connection, queue: ctx.queue(), is_removed: Removed::default() })
     }
 
+    fn connection(&self) -> &lapin::Connection {
+        (*self.connection).as_ref()
+    }
+
     fn dead_letters(&self) -> String {
         format!("{}.{CONSUMER}.dead", self.queue)
     }
 
-    async fn remove_with(&self, connection: &Connection) -> lapin::Result<()> {
+    async fn remove_with(&self, connection: &lapin::Connection) -> lapin::Result<()> {
         let channel = connection.create_channel().await?;
         let queues =
             [(&self.queue, &self.is_removed.queue), (&self.dead_letters(), &self.is_removed.dead_letters)];
@@ -64,12 +71,12 @@ impl Rabbit {
 
 async fn connect(server: &Server) -> Result<Connection, LabError> {
     let address = server.address();
-    let Ok(connected) = timeout(TIMEOUT, server.connect()).await else {
+    let Ok(connected) = timeout(TIMEOUT, open_for_lab(&server.config)).await else {
         return Err(LabError::doing(format!("RabbitMQ at {address} did not respond within {TIMEOUT:?}"))(
             timed_out(),
         ));
     };
-    connected.map_err(|error| {
+    connected.map_err(LabError::doing("connecting to RabbitMQ"))?.map_err(|error| {
         let what = match error.kind() {
             ErrorKind::ProtocolError(_) => "refused access",
             _ => "cannot be reached",
@@ -98,7 +105,7 @@ impl BrokerAdmin for Rabbit {
     async fn inspect(&self) -> Result<QueueState, LabError> {
         let what = format!("reading the depth of RabbitMQ queue {}", self.queue);
         let query = async {
-            let channel = self.connection.create_channel().await?;
+            let channel = self.connection().create_channel().await?;
             let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
             let queue =
                 channel.queue_declare(self.queue.as_str().into(), passive, FieldTable::default()).await?;
@@ -111,12 +118,12 @@ impl BrokerAdmin for Rabbit {
 
     async fn remove(&self) -> Result<(), LabError> {
         let what = format!("removing the queue {} from RabbitMQ at {}", self.queue, self.server.address());
-        if self.connection.status().connected() {
-            return with_timeout(&what, self.remove_with(&self.connection)).await;
+        if self.connection().status().connected() {
+            return with_timeout(&what, self.remove_with(self.connection())).await;
         }
         // The connection was lost, but the server may be available again.
         let connection = connect(&self.server).await?;
-        with_timeout(&what, self.remove_with(&connection)).await
+        with_timeout(&what, self.remove_with((*connection).as_ref())).await
     }
 
     fn resources(&self) -> Vec<Resource> {

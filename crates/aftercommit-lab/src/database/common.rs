@@ -89,9 +89,9 @@ macro_rules! impl_run_database {
                 broker: std::sync::Arc<dyn aftercommit::Broker>,
                 subscription: aftercommit::Subscription,
                 log: Box<dyn super::HandlerLog>,
-                script: Script,
+                trigger: crate::crash_trigger::CrashTrigger,
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
-                let business = FaultyHandler::new(Business(log), script);
+                let business = Business { log, trigger };
                 let consumer = Consumer::new(self.store.clone(), business).lanes(1).max_batch(1);
                 consumer.start(broker, subscription).await
             }
@@ -190,14 +190,18 @@ macro_rules! impl_run_database {
         }
 
         /// The handler of `inventory-service`, which inserts one row.
-        struct Business(Box<dyn super::HandlerLog>);
+        struct Business {
+            log: Box<dyn super::HandlerLog>,
+            trigger: crate::crash_trigger::CrashTrigger,
+        }
 
         #[async_trait::async_trait]
         impl Handler<$store> for Business {
             async fn handle(&self, db: &mut $connection, message: &Message) -> Result<Handled, Failure> {
-                self.0.handling(message);
+                self.log.handling(message);
                 effect(db, message).await?;
-                self.0.handled(message);
+                self.log.handled(message);
+                self.trigger.pass(crate::plan::CrashAt::InHandler).await;
                 Ok(Handled::Applied)
             }
         }

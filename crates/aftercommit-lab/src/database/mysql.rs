@@ -4,7 +4,6 @@ use aftercommit::sql::sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlP
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Executor as _};
 use aftercommit::sql::{MySqlInbox, mysql_server};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
-use aftercommit_conformance::faults::{FaultyHandler, Script};
 
 use super::common::impl_run_database;
 use super::server::{CONNECT_TIMEOUT, probe};

@@ -4,7 +4,6 @@ use aftercommit::sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOpt
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::sql::{PgInbox, PgInboxOptions, postgres_server};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
-use aftercommit_conformance::faults::{FaultyHandler, Script};
 
 use super::common::{RECORD, impl_run_database};
 use super::server::{CONNECT_TIMEOUT, probe};

@@ -3,7 +3,6 @@
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
-use aftercommit_conformance::faults::{FaultyHandler, Script};
 
 use super::common::{RECORD, impl_run_database};
 use crate::LabError;

@@ -6,17 +6,17 @@ use aftercommit::core::source::LossRecorder;
 use aftercommit::core::target::BrokerIdentity;
 use aftercommit::core::{BrokerError, Finding, PublishError, Receipt, Source, SourceState};
 use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
-use aftercommit_conformance::faults::Script;
 use async_trait::async_trait;
 
 use super::journal::{Journal, Sender};
 use super::source::LabSource;
+use crate::crash_trigger::CrashTrigger;
 
 /// A broker decorator that logs each delivery, acknowledgement and confirmation.
 pub(super) struct LabBroker {
     pub(super) inner: Arc<dyn Broker>,
     pub(super) journal: Journal,
-    pub(super) script: Script,
+    pub(super) trigger: CrashTrigger,
     pub(super) crashes_after_publish: bool,
 }
 
@@ -48,7 +48,7 @@ impl Broker for LabBroker {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.inner.source(subscription).await?;
-        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.script.clone())))
+        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.trigger.clone())))
     }
 
     async fn source_with_recorder(
@@ -57,7 +57,7 @@ impl Broker for LabBroker {
         recorder: Arc<dyn LossRecorder>,
     ) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.inner.source_with_recorder(subscription, recorder).await?;
-        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.script.clone())))
+        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.trigger.clone())))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {

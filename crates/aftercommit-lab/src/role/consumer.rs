@@ -1,14 +1,13 @@
 use std::sync::Arc;
 
 use aftercommit::connect;
-use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 
 use super::assignment::{Consume, Method};
 use super::broker::LabBroker;
 use super::journal::Journal;
 use super::naive;
 use crate::context::RunContext;
-use crate::plan::{Crash, CrashAt};
+use crate::crash_trigger::CrashTrigger;
 use crate::{LabError, database};
 
 /// Consumes until it is stopped or reaches its crash point.
@@ -28,25 +27,17 @@ pub(super) async fn run(
         let naive = naive::Naive { db, journal, method, crash, spared };
         return naive.run(source, stop).await;
     }
-    let script = role.crash.map_or_else(Script::record, script);
+    let trigger = CrashTrigger::new(role.crash);
     let broker = Arc::new(LabBroker {
         inner: broker,
         journal: journal.clone(),
-        script: script.clone(),
+        trigger: trigger.clone(),
         crashes_after_publish: false,
     });
-    let starting = db.start(broker, subscription, Box::new(journal.clone()), script.clone());
+    let starting = db.start(broker, subscription, Box::new(journal.clone()), trigger.clone());
     let running = starting.await.map_err(LabError::doing("starting the consumer"))?;
     tokio::select! {
         ended = running.until(stop) => ended.map_err(LabError::doing("consuming")),
-        _ = script.crashed() => journal.crash(),
+        () = trigger.fired() => journal.crash(),
     }
-}
-
-fn script(crash: Crash) -> Script {
-    let (seam, side) = match crash.at {
-        CrashAt::BeforeConfirm => (Seam::Ack, Side::Before),
-        CrashAt::InHandler => (Seam::Handle, Side::After),
-    };
-    Script::record().at(seam, side, crash.nth, Fault::Crash)
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::connect;
-use aftercommit_conformance::faults::Script;
 
 use super::broker::LabBroker;
 use super::journal::Journal;
 use crate::context::RunContext;
+use crate::crash_trigger::CrashTrigger;
 use crate::{LabError, database};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ pub(super) async fn run(ctx: &RunContext, crashes: bool) -> Result<(), LabError>
     let broker = LabBroker {
         inner,
         journal: Journal::new(ctx, None),
-        script: Script::record(),
+        trigger: CrashTrigger::default(),
         crashes_after_publish: crashes,
     };
     let running = db.start_relay(Arc::new(broker)).await.map_err(LabError::doing("starting the relay"))?;

@@ -1,28 +1,28 @@
 use aftercommit::core::{Batch, Capabilities, Delivery, Signal, Source, SourceError};
-use aftercommit_conformance::faults::Script;
 use async_trait::async_trait;
 
 use super::acker::LabAcker;
 use super::journal::{Journal, Receipt};
+use crate::crash_trigger::CrashTrigger;
 
 /// A source decorator that logs each delivery.
 pub(super) struct LabSource {
     inner: Box<dyn Source>,
     journal: Journal,
-    script: Script,
+    trigger: CrashTrigger,
     /// Received but not yet logged. Kept across calls, which makes `recv` cancel safe.
     pending: Option<Vec<Delivery>>,
 }
 
 impl LabSource {
-    pub(super) fn new(inner: Box<dyn Source>, journal: Journal, script: Script) -> Self {
-        Self { inner, journal, script, pending: None }
+    pub(super) fn new(inner: Box<dyn Source>, journal: Journal, trigger: CrashTrigger) -> Self {
+        Self { inner, journal, trigger, pending: None }
     }
 
     fn instrument(&self, delivery: Delivery, receipt: Receipt) -> Delivery {
         self.journal.received(&receipt);
-        let (journal, script) = (self.journal.clone(), self.script.clone());
-        delivery.map_acker(|inner| Box::new(LabAcker { inner, receipt, journal, script }))
+        let (journal, trigger) = (self.journal.clone(), self.trigger.clone());
+        delivery.map_acker(|inner| Box::new(LabAcker { inner, receipt, journal, trigger }))
     }
 }
 

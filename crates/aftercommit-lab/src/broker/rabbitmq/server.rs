@@ -1,7 +1,5 @@
-use lapin::tcp::{OwnedIdentity, OwnedTLSConfig};
+use aftercommit::rabbitmq::Config;
 use lapin::uri::{AMQPScheme, AMQPUri};
-use lapin::{Connection, ConnectionProperties};
-use tokio::net::TcpStream;
 use url::{Host, Url};
 
 use crate::LabError;
@@ -9,7 +7,7 @@ use crate::LabError;
 /// RabbitMQ's address and credentials, from a URL that the facade has already validated.
 pub(super) struct Server {
     uri: AMQPUri,
-    tls: OwnedTLSConfig,
+    pub(super) config: Config,
 }
 
 impl Server {
@@ -30,26 +28,7 @@ impl Server {
         if uri.vhost.is_empty() {
             "/".clone_into(&mut uri.vhost);
         }
-        let value = |key: &str| url.query_pairs().find(|(found, _)| found == key).map(|(_, value)| value);
-        let read = |path: &str| {
-            std::fs::read(path).map_err(LabError::doing(format!("reading the certificate file {path}")))
-        };
-        let mut tls = OwnedTLSConfig::default();
-        if let Some(path) = value("cacertfile") {
-            tls.cert_chain = Some(String::from_utf8_lossy(&read(&path)?).into_owned());
-        }
-        if let (Some(certificate), Some(key)) = (value("certfile"), value("keyfile")) {
-            tls.identity = Some(OwnedIdentity::PKCS8 { pem: read(&certificate)?, key: read(&key)? });
-        }
-        Ok(Self { uri, tls })
-    }
-
-    pub(super) async fn connect(&self) -> lapin::Result<Connection> {
-        // lapin can lose the error of a connection that is refused immediately, and then waits forever.
-        TcpStream::connect((self.uri.authority.host.as_str(), self.uri.authority.port)).await?;
-        let properties = ConnectionProperties::default().with_connection_name("aftercommit-lab".into());
-        let runtime = lapin::runtime::default_runtime()?;
-        Connection::connect_uri_with_config(self.uri.clone(), properties, self.tls.clone(), runtime).await
+        Ok(Self { uri, config: Config::new(&text)? })
     }
 
     pub(super) fn vhost(&self) -> &str {

@@ -3,22 +3,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use async_rs::traits::Reactor;
-use async_rs::{Runtime, Tokio};
+use async_rs::Runtime;
+use async_rs::traits::Reactor as _;
 use futures_io::{AsyncRead, AsyncWrite};
-use lapin::tcp::{AsyncTcpStream, RustlsConnector};
+use rustls_connector::RustlsConnector;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::filter::{Captured, Filter};
 
-type Socket = AsyncTcpStream<<Tokio as Reactor>::TcpStream>;
+trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
 /// The size of the read buffer.
 const CHUNK: usize = 64 << 10;
 
 /// A TCP or TLS stream that filters incoming frames and can be aborted.
 pub(crate) struct Wire {
-    socket: Socket,
+    socket: Box<dyn Socket>,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     filter: Filter,
     chunk: Box<[u8]>,
@@ -33,13 +35,12 @@ pub(crate) async fn open(
 ) -> io::Result<Wire> {
     let runtime = Runtime::tokio_current();
     let addresses = runtime.to_socket_addrs((host.to_owned(), port));
-    let mut socket = Socket::connect(&runtime, addresses).await?;
-    if let Socket::Plain(tcp) = &socket {
-        tcp.get_ref().set_nodelay(true)?;
-    }
-    if let Some(tls) = tls {
-        socket = socket.into_rustls(tls, host).await?;
-    }
+    let tcp = runtime.tcp_connect(addresses).await?;
+    tcp.get_ref().set_nodelay(true)?;
+    let socket: Box<dyn Socket> = match tls {
+        Some(tls) => Box::new(tls.connect_async(host, tcp).await?),
+        None => Box::new(tcp),
+    };
     Ok(Wire {
         socket,
         abort: Box::pin(abort.cancelled_owned()),
