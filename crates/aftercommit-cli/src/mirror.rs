@@ -1,127 +1,136 @@
-//! Keeps a table equal to the original from which Debezium captures changes.
-//!
-//! A message is parsed as an [`event`]. Each field is [decoded](decode) and [encoded](encode) for its column, which gives the
-//! [`change`] of one row. The [`writer`] applies the changes to the [`target`] in log order, and keeps its [`state`] in the same
-//! transaction. A connector resends everything from some point on, so its resends are applied like any other event.
-//!
-//! Events do not show every cause of a difference. So two [commands](command) read the original: one [inspects](inspect) its
-//! definition, and the other [compares](verify) its rows with the copy's.
+//! `mirror check` and `mirror verify`.
 
-#[cfg(feature = "_database")]
-mod change;
-#[cfg(feature = "_database")]
-mod check;
-#[cfg(feature = "_database")]
-pub(crate) mod command;
-mod datum;
-mod decode;
-mod encode;
-#[cfg(feature = "_database")]
-mod error;
-pub(crate) mod event;
-#[cfg(feature = "_database")]
-mod handler;
-#[cfg(feature = "_database")]
-mod history;
-#[cfg(feature = "_database")]
-mod inspect;
-#[cfg(feature = "_database")]
-mod maintenance;
-#[cfg(feature = "_database")]
-mod original;
-#[cfg(feature = "_database")]
-mod pair;
-#[cfg(feature = "_database")]
-mod records;
-pub(crate) mod schema;
-#[cfg(test)]
-#[cfg(feature = "_database")]
-mod simulation;
-#[cfg(feature = "_database")]
-mod state;
-#[cfg(feature = "_database")]
-mod statements;
-pub(crate) mod table;
-#[cfg(feature = "_database")]
-mod target;
-#[cfg(test)]
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-mod test_store;
-#[cfg(feature = "_database")]
-mod translate;
-#[cfg(feature = "_database")]
-mod verify;
-#[cfg(feature = "_database")]
-mod writer;
+use std::path::Path;
+use std::time::Duration;
 
-use std::collections::BTreeMap;
+use aftercommit::Subscription;
+use aftercommit_diagnostics::{DatabaseKind, check_database_url};
+use serde_json::json;
 
-use self::schema::Type;
-#[cfg(feature = "_database")]
-pub(crate) use self::{
-    check::{check, review, scope},
-    error::MirrorError,
-    handler::MirrorHandler,
-    maintenance::Maintenance,
-    state::State,
-    writer::{Received, Writer},
-};
+use super::inspect::{self, Connector};
+use super::pair::{Databases, Pair};
+use super::{Mirror, verify};
+use crate::args::StoreArgs;
+use crate::args::mirror::{MirrorCommand, Setup, TablesArgs};
+use crate::args::url::ORIGINAL;
+use crate::config::{Config, required_database_url};
+use crate::database::{Database, DatabaseLabel};
+use crate::doctor::report::Report;
+use crate::error::CliError;
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::{exit, output};
 
-/// A database that can hold a mirror.
-#[cfg(feature = "_database")]
-pub(crate) trait MirrorStore: target::Target + records::Records {}
+const ORIGINAL_LABEL: DatabaseLabel =
+    DatabaseLabel { name: "the original's database", advice: "check the URL in --original" };
 
-#[cfg(feature = "_database")]
-impl<S: target::Target + records::Records> MirrorStore for S {}
-
-/// The default of Debezium's `unavailable.value.placeholder`.
-pub(crate) const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
-
-/// What the config file says about one mirrored source.
-#[derive(Clone, Debug)]
-pub(crate) struct Mirror {
-    pub(crate) table: String,
-    pub(crate) exclude: Vec<String>,
-    /// Column names by field.
-    pub(crate) rename: BTreeMap<String, String>,
-    /// By field, for events without a schema.
-    pub(crate) types: BTreeMap<String, Type>,
-    pub(crate) placeholder: String,
-    /// Whether events may come from several tables, such as shards.
-    pub(crate) merges: bool,
-    /// The tables whose events are skipped, each by one of its [names](event::Event::table_names).
-    pub(crate) exclude_tables: Vec<String>,
-    /// Whether the copy's primary key identifies the original's rows, although their messages have no key.
-    pub(crate) allows_keyless: bool,
+pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CliError> {
+    let args = command.tables();
+    let config = Config::load(&args.config, args.database.as_deref())?;
+    let mirrors = selected(&config, args)?;
+    let copy_url = required_database_url(args.database.as_deref(), Some(&config))?;
+    let original_url = ORIGINAL.required(args.original.as_deref(), check_database_url)?;
+    if DatabaseKind::of(&original_url)? == DatabaseKind::Sqlite {
+        return Err(CliError::Usage(
+            "--original: Debezium does not read SQLite; pass a PostgreSQL or MySQL URL".to_owned(),
+        ));
+    }
+    // Safe to abort at any point: it only reads, apart from atomic changes of the status.
+    stoppable("stopping", async |stop| {
+        let open = async {
+            let original = Database::open(&original_url, &StoreArgs::default(), ORIGINAL_LABEL).await?;
+            Ok(Databases {
+                original,
+                copy: Database::open(&copy_url, &args.store, DatabaseLabel::ONLY).await?,
+            })
+        };
+        let databases = unless_stopped(stop, "the databases", open).await?;
+        let work = async {
+            let mut pairs = Vec::new();
+            for mirror in mirrors {
+                pairs.push(Pair::find(&databases, mirror, args.table.as_deref()).await?);
+            }
+            match command {
+                MirrorCommand::Check { print: Some(setup), .. } => print(*setup, &databases, &pairs).await,
+                MirrorCommand::Check { connector, .. } => {
+                    check(&databases, &pairs, connector.as_deref(), args.json).await
+                }
+                MirrorCommand::Verify { wait, limit, .. } => {
+                    compare(&databases, pairs, *wait, *limit, args.json).await
+                }
+            }
+        };
+        let done = stop.run_until_cancelled(work).await.unwrap_or(Err(CliError::Interrupted));
+        tokio::join!(databases.original.close(), databases.copy.close());
+        done
+    })
+    .await
 }
 
-impl Mirror {
-    pub(crate) fn new(table: String) -> Self {
-        let placeholder = DEFAULT_PLACEHOLDER.to_owned();
-        Self {
-            table,
-            exclude: Vec::new(),
-            rename: BTreeMap::new(),
-            types: BTreeMap::new(),
-            placeholder,
-            merges: false,
-            exclude_tables: Vec::new(),
-            allows_keyless: false,
+fn selected<'a>(
+    config: &'a Config,
+    args: &TablesArgs,
+) -> Result<Vec<(&'a Subscription, &'a Mirror)>, CliError> {
+    let subscriptions =
+        config.subscriptions.iter().filter(|it| args.source.as_ref().is_none_or(|name| *name == it.source));
+    let mirrors = Vec::from_iter(subscriptions.filter_map(|it| Some((it, config.mirrors.get(&it.source)?))));
+    let file = args.config.display();
+    Err(CliError::Usage(match (mirrors.len(), &args.source) {
+        (0, Some(source)) => format!("{file} has no mirror of {source}; correct --source"),
+        (0, None) => format!("{file} has no mirror; add `mirror = \"TABLE\"` to a source"),
+        (2.., _) if args.table.is_some() => format!("{file} has several mirrors; pass --source with --table"),
+        _ => return Ok(mirrors),
+    }))
+}
+
+async fn print(setup: Setup, databases: &Databases, pairs: &[Pair<'_>]) -> Result<u8, CliError> {
+    output::out(match setup {
+        Setup::Publication => inspect::setup::statements(databases, pairs).await?,
+        Setup::Connector => inspect::setup::connector(databases, pairs),
+    });
+    Ok(exit::OK)
+}
+
+async fn check(
+    databases: &Databases,
+    pairs: &[Pair<'_>],
+    file: Option<&Path>,
+    as_json: bool,
+) -> Result<u8, CliError> {
+    let connector = file.map(Connector::read).transpose()?;
+    let mut report = Report::default();
+    for pair in pairs {
+        inspect::run(databases, pair, connector.as_ref(), &mut report).await?;
+    }
+    Ok(report.print(as_json))
+}
+
+async fn compare(
+    databases: &Databases,
+    pairs: Vec<Pair<'_>>,
+    wait: Duration,
+    limit: usize,
+    as_json: bool,
+) -> Result<u8, CliError> {
+    let mut outcomes = Vec::new();
+    for pair in pairs {
+        let outcome = verify::run(databases, pair, wait, limit).await?;
+        if !as_json {
+            output::out(outcome.to_text());
         }
+        outcomes.push(outcome);
     }
-
-    /// Whether the event is known to concern no row of the copy.
-    fn skips(&self, event: &event::Event) -> bool {
-        // This runs several times for each event, so the names are built only for an entry that could be one of them.
-        let may_name = |entry: &&String| event.table.as_ref().is_some_and(|table| entry.ends_with(table));
-        let is_excluded =
-            self.exclude_tables.iter().filter(may_name).any(|entry| event.table_names().contains(entry));
-        event.operation == event::Operation::Other || is_excluded
+    let error = outcomes.iter().find_map(|it| it.status_error.as_ref());
+    let error_code = error.map(|error| exit::print_error(error, &[]));
+    let differs = outcomes.iter().any(|it| !it.is_equal());
+    let code = if differs { exit::FAILED } else { error_code.unwrap_or(exit::OK) };
+    if as_json {
+        let mirrors = json!({ "mirrors": Vec::from_iter(outcomes.iter().map(verify::Outcome::to_json)) });
+        output::out(exit::with_result(
+            mirrors,
+            error,
+            differs.then_some("a copy differs from its original"),
+            code,
+        ));
     }
-
-    /// The name of a field's column; `None` if the field is excluded.
-    pub(crate) fn column_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
-        let is_included = self.exclude.iter().all(|excluded| excluded != field);
-        is_included.then(|| self.rename.get(field).map_or(field, String::as_str))
-    }
+    Ok(code)
 }
