@@ -5,13 +5,13 @@ mod discarded;
 use aftercommit::admin::{Admin, Operation, Operator, Recording};
 use aftercommit::core::Fault;
 use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::AuditArgs;
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::inbox::error::failed;
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::table::{aligned, or_dash, printable, to_the_second};
@@ -33,7 +33,7 @@ pub(crate) async fn record(
     operation: &Operation<'_>,
     is_dry_run: bool,
     stop: &CancellationToken,
-) -> Result<Recording, CliError> {
+) -> Result<Recording, CommandError> {
     if is_dry_run {
         return Ok(Recording::disabled(stop.clone()));
     }
@@ -49,7 +49,7 @@ pub(crate) async fn record(
 }
 
 /// The `audit` command.
-pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CommandError> {
     let (url, _) = args.connection.resolve()?;
     stoppable("closing the database", async |stop| {
         let database =
@@ -69,7 +69,7 @@ pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
     .await
 }
 
-async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CliError> {
+async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CommandError> {
     let mut filter = AuditFilter::default();
     filter.message_id.clone_from(&args.id);
     print(&log.list(&filter, args.limit).await.map_err(failed)?, args.json);

@@ -1,20 +1,17 @@
 //! The config file of `consume`, from which the other commands take their URLs.
 
 mod environment;
-mod invisible;
-mod location;
+#[cfg(test)]
+#[cfg(feature = "config")]
+mod mapping_tests;
 #[cfg(feature = "config")]
 mod mirror;
-pub(crate) mod parameter;
 #[cfg(feature = "config")]
 mod read;
 #[cfg(feature = "config")]
 mod routes;
-pub(crate) mod source;
 #[cfg(feature = "config")]
 mod sources;
-pub(crate) mod statement;
-pub(crate) mod syntax;
 #[cfg(feature = "config")]
 mod table;
 #[cfg(test)]
@@ -28,13 +25,12 @@ use std::time::Duration;
 use aftercommit::Subscription;
 use aftercommit::core::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
+use aftercommit_mirror::Mirror;
+use aftercommit_statements::{Location, Mapping};
 
-use self::location::Location;
 use crate::args::url::{self, SecretUrl, UrlSetting};
-use crate::error::CliError;
-use crate::mapping::Mapping;
-use crate::mirror::Mirror;
 
 /// The library's default on PostgreSQL.
 const DEFAULT_LANES: usize = 4;
@@ -64,27 +60,28 @@ pub(crate) struct Config {
 
 impl Config {
     /// `database` is the option that overrides the file's URL, which decides how the statements are split.
-    pub(crate) fn load(path: &Path, database: Option<&str>) -> Result<Self, CliError> {
+    pub(crate) fn load(path: &Path, database: Option<&str>) -> Result<Self, CommandError> {
         let file = path.display().to_string();
         let bytes = std::fs::read(path);
-        let bytes = bytes
-            .map_err(|error| CliError::Usage(format!("failed to read the config file {file}: {error}")))?;
+        let bytes = bytes.map_err(|error| {
+            CommandError::Usage(format!("failed to read the config file {file}: {error}"))
+        })?;
         Self::parse(&file, &bytes, database)
     }
 
-    pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CliError> {
+    pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CommandError> {
         // Editors write the same byte order marks as producers do.
         let bytes = json_text(bytes);
         let text = std::str::from_utf8(&bytes).map_err(|error| {
             let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            CliError::InvalidLine(format!(
+            CommandError::InvalidLine(format!(
                 "{file}:{line}: the line is not valid UTF-8; save the file as UTF-8"
             ))
         })?;
         #[cfg(feature = "config")]
         return read::config(file, &text.replace("\r\n", "\n"), database);
         #[cfg(not(feature = "config"))]
-        Err(CliError::NotCompiled(vec!["config"]))
+        Err(CommandError::NotCompiled(vec!["config"]))
     }
 
     /// A URL as the file has it, with its variables.
@@ -122,14 +119,14 @@ impl Config {
     }
 
     /// The mapping, with the Schema Registry of the option or else the file.
-    pub(crate) fn mapping_with_registry(&self, option: Option<&str>) -> Result<Mapping, CliError> {
+    pub(crate) fn mapping_with_registry(&self, option: Option<&str>) -> Result<Mapping, CommandError> {
         let mut mapping = self.mapping.clone();
         match (option, &self.schema_registry) {
             (Some(url), _) => mapping.decoder.set_registry(url)?,
             (None, Some((template, at))) => {
                 let url = environment::expand_url(template).map_err(|what| at.error(what))?;
                 mapping.decoder.set_registry(&url).map_err(|error| match error {
-                    CliError::Usage(what) => at.error(what),
+                    CommandError::Usage(what) => at.error(what),
                     other => other,
                 })?;
             }
@@ -140,7 +137,10 @@ impl Config {
 }
 
 /// The broker's URL: from the option, else the file, else the environment.
-pub(crate) fn broker_url(option: Option<&str>, config: Option<&Config>) -> Result<Option<String>, CliError> {
+pub(crate) fn broker_url(
+    option: Option<&str>,
+    config: Option<&Config>,
+) -> Result<Option<String>, CommandError> {
     choose(url::BROKER, option, config, check_broker_url)
 }
 
@@ -148,7 +148,7 @@ pub(crate) fn broker_url(option: Option<&str>, config: Option<&Config>) -> Resul
 pub(crate) fn database_url(
     option: Option<&str>,
     config: Option<&Config>,
-) -> Result<Option<String>, CliError> {
+) -> Result<Option<String>, CommandError> {
     choose(url::DATABASE, option, config, check_database_url)
 }
 
@@ -156,17 +156,17 @@ pub(crate) fn database_url(
 pub(crate) fn required_database_url(
     option: Option<&str>,
     config: Option<&Config>,
-) -> Result<String, CliError> {
+) -> Result<String, CommandError> {
     database_url(option, config)?.ok_or_else(|| missing_url("database"))
 }
 
 /// The precedence of every command: the option, else the file, else the environment.
-pub(crate) fn choose<T, E: Into<CliError>>(
+pub(crate) fn choose<T, E: Into<CommandError>>(
     setting: UrlSetting,
     option: Option<&str>,
     config: Option<&Config>,
     check: impl FnOnce(&str) -> Result<T, E>,
-) -> Result<Option<String>, CliError> {
+) -> Result<Option<String>, CommandError> {
     let (None, Some((template, at))) = (option, config.and_then(|config| config.url_template(setting)))
     else {
         return setting.given(option)?.map(|given| given.checked(check)).transpose();
@@ -174,15 +174,15 @@ pub(crate) fn choose<T, E: Into<CliError>>(
     let url = environment::expand_url(template).map_err(|what| at.error(what))?;
     match check(&url).map_err(Into::into) {
         Ok(_) => Ok(Some(url)),
-        Err(CliError::Usage(what)) => Err(at.error(what)),
+        Err(CommandError::Usage(what)) => Err(at.error(what)),
         Err(error) => Err(error),
     }
 }
 
 /// The error for a `broker` or `database` that is given nowhere.
-pub(crate) fn missing_url(key: &str) -> CliError {
+pub(crate) fn missing_url(key: &str) -> CommandError {
     let variable = key.to_uppercase();
-    CliError::Usage(format!(
+    CommandError::Usage(format!(
         "missing URL; pass --{key} URL, set `{key}` in the config file, or set AFTERCOMMIT_{variable}_URL"
     ))
 }

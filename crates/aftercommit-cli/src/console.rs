@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use aftercommit::admin::Admin;
 use aftercommit::console::{Access, Console, PathPrefix, User};
+use aftercommit_diagnostics::command::CommandError;
 use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
 
@@ -15,13 +16,12 @@ use crate::args::ConsoleArgs;
 use crate::audit::operator_name;
 use crate::database::{Database, DatabaseLabel};
 use crate::doctor::Subject;
-use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::{exit, output};
 
 const DEFAULT_PORT: u16 = 8740;
 
-pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     let (url, config) = args.connection.resolve()?;
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =
@@ -53,14 +53,16 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
 }
 
 /// A wrong schema or prefix must not start. A role may be allowed to read only the inbox or only the outbox.
-async fn require_tables(admin: &Admin) -> Result<(), CliError> {
+async fn require_tables(admin: &Admin) -> Result<(), CommandError> {
     const ADVICE: &str = "check the database, --schema, --table-prefix and the role's privileges; `aftercommit migrate` with the same \
         options creates missing tables";
     match admin.inbox().consumers().await {
-        Err(error) if admin.outbox().list(&Default::default(), 1).await.is_err() => Err(CliError::failed(
-            format!("failed to read the inbox and the outbox: {}", admin.explain(&error).0),
-            ADVICE,
-        )),
+        Err(error) if admin.outbox().list(&Default::default(), 1).await.is_err() => {
+            Err(CommandError::failed(
+                format!("failed to read the inbox and the outbox: {}", admin.explain(&error).0),
+                ADVICE,
+            ))
+        }
         _ => Ok(()),
     }
 }
@@ -74,24 +76,24 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) async fn bind(address: Option<&str>, passwords: Option<Access>) -> Result<Self, CliError> {
+    pub(crate) async fn bind(address: Option<&str>, passwords: Option<Access>) -> Result<Self, CommandError> {
         let addresses = match address {
             None => [DEFAULT_PORT, 0].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).to_vec(),
             Some(address) => Vec::from_iter(lookup_host(address).await.map_err(|error| {
                 let cause = if error.kind() == ErrorKind::InvalidInput { String::new() } else { format!(": {error}") };
-                CliError::Usage(format!("invalid --listen {address:?}{cause}; expected HOST:PORT, such as 127.0.0.1:{DEFAULT_PORT}"))
+                CommandError::Usage(format!("invalid --listen {address:?}{cause}; expected HOST:PORT, such as 127.0.0.1:{DEFAULT_PORT}"))
             })?),
         };
         let is_local = addresses.iter().all(|address| address.ip().is_loopback());
         if !is_local && passwords.is_none() {
-            return Err(CliError::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "other machines can reach this --listen address, so the console needs credentials; set {}, or pass `console` a file with --credentials",
                 credentials::VARIABLE
             )));
         }
         let listener = TcpListener::bind(&addresses[..]).await.map_err(|error| {
             let what = format!("failed to listen on {}: {error}", address.unwrap_or("127.0.0.1"));
-            CliError::failed(what, "pass --listen a free port on an address of this machine")
+            CommandError::failed(what, "pass --listen a free port on an address of this machine")
         })?;
         if !is_local {
             output::warn(
@@ -108,8 +110,8 @@ impl Server {
         admin: Admin,
         configure: impl FnOnce(Console) -> Console,
         stop: &CancellationToken,
-    ) -> Result<u8, CliError> {
-        let address = self.listener.local_addr().map_err(CliError::context("failed to listen"))?;
+    ) -> Result<u8, CommandError> {
+        let address = self.listener.local_addr().map_err(CommandError::context("failed to listen"))?;
         let (access, query) = self.passwords.map_or_else(
             || {
                 let (access, token) = Access::random_token(User::new(operator_name()));
@@ -123,7 +125,10 @@ impl Server {
         let host = self.host.map(|host| format!("{host}:{}", address.port()));
         let console = Console::new(admin, access).path_prefix(self.prefix);
         let console = configure(host.into_iter().fold(console, Console::allow_host));
-        console.serve(self.listener, stop.clone()).await.map_err(CliError::context("the console failed"))?;
+        console
+            .serve(self.listener, stop.clone())
+            .await
+            .map_err(CommandError::context("the console failed"))?;
         Ok(exit::OK)
     }
 }

@@ -1,18 +1,8 @@
 //! The `consume` command.
 
-mod converter;
-mod dialect;
 mod dry_run;
-mod handler;
-mod insert;
-#[cfg(feature = "mysql")]
-mod mysql;
 mod order;
-#[cfg(feature = "postgres")]
-mod postgres;
 mod progress;
-#[cfg(feature = "sqlite")]
-mod sqlite;
 mod start;
 mod try_mirror;
 
@@ -21,20 +11,16 @@ use std::sync::Arc;
 use aftercommit::ConsumerError;
 use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::{Fault, Signal};
-use aftercommit::inbox::RetentionStore;
+use aftercommit::inbox::InboxStore as _;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_statements::{Effects, Mapping, StatementStore as _};
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
-use self::dialect::Dialect;
-use self::handler::BuildConsumer;
-use self::progress::Effects;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, missing_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
-use crate::error::CliError;
 use crate::interrupt::stoppable;
-use crate::mapping::Mapping;
-use crate::mirror::{self, MirrorStore};
 use crate::service::Service;
 use crate::{exit, output};
 
@@ -42,7 +28,7 @@ const ON_INTERRUPT: &str = "finishing the messages in flight";
 const TABLES_ADVICE: &str = "fix the cause named above; `aftercommit migrate` creates the inbox tables";
 const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
 
-pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     let config = Config::load(&args.config, args.database.as_deref())?;
     let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
     let is_service = !args.check && args.samples.is_none();
@@ -61,49 +47,64 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
         let open = async || Database::open_for(purpose, &url, &store, DatabaseLabel::ONLY).await;
         let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
         let broker = broker.as_deref().unwrap_or_default();
-        let job = Job { args, config: &config, mapping: &mapping, broker, service: &service, stop };
-        let done = with_store!(&database, |store| job.run(store).await);
+        let job = Job {
+            args,
+            database: &database,
+            config: &config,
+            mapping: &mapping,
+            broker,
+            service: &service,
+            stop,
+        };
+        let done = job.run().await;
         database.close().await;
         done
     })
     .await
 }
 
-/// Prepares the statements without running them, and checks the mirrored tables.
-pub(crate) async fn check_statements(database: &Database, config: &Config) -> Result<(), CliError> {
-    with_store!(database, |store| check(store, config).await.map(drop))
+/// The numbers of statements that a check has handled.
+#[derive(Default)]
+pub(crate) struct Checked {
+    prepared: usize,
+    /// They need the outbox that the first start creates.
+    skipped: usize,
 }
 
-/// Checks the config file against the database. Returns the numbers of prepared statements, and of those that need the outbox
-/// that the first start creates.
-async fn check<S: Dialect + MirrorStore>(store: &S, config: &Config) -> Result<(usize, usize), CliError> {
-    let max_lanes = (store.max_sessions() / config.subscriptions.len()).max(1);
+/// Prepares the statements without running them, and checks the mirrored tables.
+pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checked, CommandError> {
+    let product = database.product();
+    let max_sessions = with_store!(database, |store| store.max_sessions());
+    let max_lanes = (max_sessions / config.subscriptions.len()).max(1);
     if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > max_lanes) {
-        let cause =
-            if store.product() == "sqlite" { "" } else { " with the pool size in the database's URL" };
-        return Err(at.error(format!("the maximum on {} is {max_lanes}{cause}", store.product())));
+        let cause = if product == "sqlite" { "" } else { " with the pool size in the database's URL" };
+        return Err(at.error(format!("the maximum on {product} is {max_lanes}{cause}")));
     }
     for mirror in config.mirrors.values() {
-        mirror::check(store, mirror).await?;
+        database.for_mirrors().check(mirror).await?;
     }
-    let (mut prepared, mut skipped) = (0, 0);
+    let mut checked = Checked::default();
     for route in &config.mapping.routes {
         for statement in &route.statements {
-            let is_unmigrated =
-                async || store.check().await.is_err_and(|error| error.fault() == Fault::Schema);
+            let is_unmigrated = async || {
+                with_store!(database, |store| store.check())
+                    .await
+                    .is_err_and(|error| error.fault() == Fault::Schema)
+            };
             if config.migrate && statement.uses_outbox() && is_unmigrated().await {
-                skipped += 1;
+                checked.skipped += 1;
             } else {
-                handler::prepare(store, route, statement).await?;
-                prepared += 1;
+                with_store!(database, |store| store.check_statement(route, statement)).await?;
+                checked.prepared += 1;
             }
         }
     }
-    Ok((prepared, skipped))
+    Ok(checked)
 }
 
 struct Job<'a> {
     args: &'a ConsumeArgs,
+    database: &'a Database,
     config: &'a Config,
     mapping: &'a Arc<Mapping>,
     broker: &'a str,
@@ -112,20 +113,20 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run<S: BuildConsumer + MirrorStore + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
-        let Self { args, config, mapping, service, stop, .. } = *self;
+    async fn run(&self) -> Result<u8, CommandError> {
+        let Self { args, database, config, mapping, service, stop, .. } = *self;
         if let Some(file) = &args.samples {
             let source = args.sample.topic.as_ref().unwrap_or(&config.first().source);
             return match config.mirrors.get(source) {
-                Some(mirror) => try_mirror::run(store, config, mirror, (file, &args.sample)).await,
-                None if mapping.routes.is_empty() => {
-                    Err(CliError::Usage(format!("the config file has no source {source}; correct --topic")))
-                }
-                None => dry_run::run(store, config, mapping, (file, &args.sample)).await,
+                Some(mirror) => try_mirror::run(database, config, mirror, (file, &args.sample)).await,
+                None if mapping.routes.is_empty() => Err(CommandError::Usage(format!(
+                    "the config file has no source {source}; correct --topic"
+                ))),
+                None => dry_run::run(database, config, mapping, (file, &args.sample)).await,
             };
         }
         if args.check {
-            let (count, skipped) = check(store, config).await?;
+            let Checked { prepared: count, skipped } = check(database, config).await?;
             let plural = if count == 1 { "" } else { "s" };
             let more = (skipped > 0)
                 .then(|| format!(", and skipped {skipped} for the outbox, which the first start creates"));
@@ -139,14 +140,12 @@ impl Job<'_> {
             return Ok(exit::OK);
         }
         let effects = Arc::new(Effects::new(&config.first().consumer));
-        let Some((running, mirrors)) =
-            service.retry(stop, async || self.start(store, &effects).await).await?
-        else {
+        let Some((running, mirrors)) = service.retry(stop, async || self.start(&effects).await).await? else {
             return Ok(exit::OK);
         };
         let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
         if let Some(call) =
-            args.store.for_statements(config).cause_of_xa().filter(|_| store.product() == "mysql")
+            args.store.for_statements(config).cause_of_xa().filter(|_| database.product() == "mysql")
         {
             output::err(format!(
                 "using XA transactions, because the procedure called at {} could commit; if it cannot, pass --mysql-transactions plain",
@@ -156,17 +155,17 @@ impl Job<'_> {
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
-        service.watch_status(Monitor::new(store, [Side::Inbox]));
+        service.watch_status(with_store!(database, |store| Monitor::new(store, [Side::Inbox])));
         for mirror in &mirrors {
-            service.watch_signal(mirror.signal.clone());
-            running.health().report_signal(&mirror.scope.source, &mirror.signal);
+            service.watch_signal(mirror.signal().clone());
+            running.health().report_signal(mirror.source(), mirror.signal());
         }
         let (counts, health, stopped) = (running.counts(), running.health(), stop.child_token());
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = progress::report(&counts, &effects) => {}
-                () = service.probe(Signal::up("database"), || store.open()) => {}
+                () = service.probe(Signal::up("database"), || database.probe()) => {}
             }
         };
         let consume = async {
@@ -179,11 +178,13 @@ impl Job<'_> {
     }
 }
 
-fn failed(error: ConsumerError) -> CliError {
+fn failed(error: ConsumerError) -> CommandError {
     match error {
         ConsumerError::Config(error) => error.into(),
-        ConsumerError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
-        ConsumerError::Topology(_) => CliError::new(error, Some(TOPOLOGY_ADVICE)),
-        _ => CliError::new(error, None),
+        ConsumerError::Store(ref store) if !store.is_retryable() => {
+            CommandError::new(error, Some(TABLES_ADVICE))
+        }
+        ConsumerError::Topology(_) => CommandError::new(error, Some(TOPOLOGY_ADVICE)),
+        _ => CommandError::new(error, None),
     }
 }

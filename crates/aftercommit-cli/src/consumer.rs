@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use aftercommit::admin::Operation;
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::control::{ConsumerControl, InstanceState};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
 use crate::database::Database;
-use crate::error::CliError;
 use crate::inbox::error::{LABEL, failed};
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::table::printable;
@@ -22,7 +22,7 @@ use crate::{audit, exit, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CommandError> {
     let target = command.target();
     let (url, config) = target.connection.resolve()?;
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
@@ -31,7 +31,7 @@ pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
             unless_stopped(stop, "the database", Database::open(&url, &target.store, LABEL)).await?;
         let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database, stop)).await;
         database.close().await;
-        done.unwrap_or(Err(CliError::Interrupted))
+        done.unwrap_or(Err(CommandError::Interrupted))
     })
     .await
 }
@@ -41,7 +41,7 @@ async fn execute(
     consumer: Option<&ConsumerName>,
     database: &Database,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let stored = match consumer {
         Some(name) => Some(ConsumerName::new(known::stored_name(&database.admin()?, name.as_str()).await)?),
         None => None,
@@ -67,13 +67,13 @@ async fn execute(
             rebuild::run(args, consumer, &database.admin()?).await
         }
         (_, None) => {
-            Err(CliError::Usage("no consumer is named; pass --consumer NAME or --config FILE".to_owned()))
+            Err(CommandError::Usage("no consumer is named; pass --consumer NAME or --config FILE".to_owned()))
         }
     }
 }
 
 /// Like [`known::require`], for a role that may have only the privileges to pause.
-async fn require_known(consumer: &ConsumerName, database: &Database, hint: &str) -> Result<(), CliError> {
+async fn require_known(consumer: &ConsumerName, database: &Database, hint: &str) -> Result<(), CommandError> {
     let admin = database.admin()?;
     let control = admin.control();
     if !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
@@ -84,10 +84,10 @@ async fn require_known(consumer: &ConsumerName, database: &Database, hint: &str)
     }
     let unlisted = |_| Some(format!("unknown consumer {}", printable(consumer.as_str())));
     let unknown = known::unknown(&admin, consumer.as_str()).await.unwrap_or_else(unlisted);
-    unknown.map_or(Ok(()), |what| Err(CliError::Usage(format!("{what}; check the name{hint}"))))
+    unknown.map_or(Ok(()), |what| Err(CommandError::Usage(format!("{what}; check the name{hint}"))))
 }
 
-async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
+async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CommandError> {
     let admin = database.admin()?;
     let (control, name) = (admin.control(), printable(consumer.as_str()));
     let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
@@ -125,7 +125,7 @@ async fn wait(
     control: &dyn ConsumerControl,
     consumer: &ConsumerName,
     limit: Duration,
-) -> Result<[usize; 3], CliError> {
+) -> Result<[usize; 3], CommandError> {
     let (began, mut shown) = (Instant::now(), 0);
     loop {
         let instances = control.instances(Some(consumer)).await.map_err(failed)?;
@@ -142,7 +142,11 @@ async fn wait(
     }
 }
 
-async fn resume(target: &TargetArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
+async fn resume(
+    target: &TargetArgs,
+    consumer: &ConsumerName,
+    database: &Database,
+) -> Result<u8, CommandError> {
     let admin = database.admin()?;
     let recording =
         audit::record(&admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new())

@@ -3,7 +3,7 @@
 #[cfg(feature = "_database")]
 mod backend;
 #[cfg(feature = "mysql")]
-pub(crate) mod mysql;
+mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "sqlite")]
@@ -15,24 +15,18 @@ use std::time::Duration;
 use aftercommit::admin::Admin;
 use aftercommit::core::{ConsumerName, StoreError};
 use aftercommit::inbox::InboxStore as _;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{Advice, DatabaseKind, describe};
 
 #[cfg(feature = "_database")]
 use self::backend::Backend;
 use crate::args::StoreArgs;
-use crate::error::CliError;
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The features of which a command that opens a database needs one.
 #[cfg(not(feature = "_database"))]
 pub(crate) const FEATURES: [&str; 3] = ["postgres", "mysql", "sqlite"];
-
-/// PostgreSQL's SQLSTATE, or SQLite's extended result code.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub(crate) fn error_code(error: &aftercommit::sql::sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
-    error.as_database_error()?.code()
-}
 
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +78,11 @@ impl DatabaseLabel {
 }
 
 impl Database {
-    pub(crate) async fn open(url: &str, store: &StoreArgs, label: DatabaseLabel) -> Result<Self, CliError> {
+    pub(crate) async fn open(
+        url: &str,
+        store: &StoreArgs,
+        label: DatabaseLabel,
+    ) -> Result<Self, CommandError> {
         Self::open_for(Purpose::Operator, url, store, label).await
     }
 
@@ -93,10 +91,10 @@ impl Database {
         url: &str,
         store: &StoreArgs,
         label: DatabaseLabel,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, CommandError> {
         let verb = if DatabaseKind::of(url)? == DatabaseKind::Sqlite { "open" } else { "connect to" };
         let opened = Self::connect(purpose, url, store).await?;
-        opened.map_err(CliError::context_or(format!("failed to {verb} {}", label.name), label.advice))
+        opened.map_err(CommandError::context_or(format!("failed to {verb} {}", label.name), label.advice))
     }
 
     /// The outer error concerns the arguments, and the inner one the database.
@@ -104,7 +102,7 @@ impl Database {
         purpose: Purpose,
         url: &str,
         store: &StoreArgs,
-    ) -> Result<Result<Self, StoreError>, CliError> {
+    ) -> Result<Result<Self, StoreError>, CommandError> {
         match DatabaseKind::of(url)? {
             #[cfg(feature = "postgres")]
             DatabaseKind::Postgres => Ok(postgres::connect(purpose, url, store).await?.map(Self::Postgres)),
@@ -112,7 +110,7 @@ impl Database {
             DatabaseKind::MySql => Ok(mysql::connect(purpose, url, store).await?.map(Self::MySql)),
             #[cfg(feature = "sqlite")]
             DatabaseKind::Sqlite => Ok(sqlite::connect(purpose, url, store).await?.map(Self::Sqlite)),
-            other => Err(CliError::NotCompiled(vec![other.name()])),
+            other => Err(CommandError::NotCompiled(vec![other.name()])),
         }
     }
 
@@ -121,10 +119,15 @@ impl Database {
         with_store!(self, |store| store)
     }
 
-    pub(crate) fn admin(&self) -> Result<Admin, CliError> {
+    #[cfg(feature = "_database")]
+    pub(crate) fn for_mirrors(&self) -> aftercommit_mirror::Database {
+        with_store!(self, |store| aftercommit_mirror::MirrorDatabase::for_mirrors(store))
+    }
+
+    pub(crate) fn admin(&self) -> Result<Admin, CommandError> {
         let admin: Result<Admin, StoreError> =
             with_store!(self, |store| Admin::new(store.clone(), store.outbox()));
-        let admin = admin.map_err(|error| CliError::new(error, None))?;
+        let admin = admin.map_err(|error| CommandError::new(error, None))?;
         Ok(admin.explain_with(|error| {
             (describe(error), Some(Advice::of(Some(error), Some("")).text).filter(|text| !text.is_empty()))
         }))
@@ -133,6 +136,15 @@ impl Database {
     /// Where it is, without credentials.
     pub(crate) fn name(&self) -> String {
         with_store!(self, |store| store.address())
+    }
+
+    pub(crate) fn product(&self) -> &'static str {
+        with_store!(self, |store| store.product())
+    }
+
+    /// Borrows a connection, and returns it.
+    pub(crate) async fn probe(&self) -> Result<(), StoreError> {
+        with_store!(self, |store| store.open().await.map(drop))
     }
 
     pub(crate) async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
@@ -150,32 +162,32 @@ impl Database {
 }
 
 #[cfg_attr(not(any(feature = "sqlqueue", feature = "sqlite")), expect(dead_code))]
-fn require_file(path: &Path) -> Result<(), CliError> {
+fn require_file(path: &Path) -> Result<(), CommandError> {
     if path.exists() {
         return Ok(());
     }
-    Err(CliError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
+    Err(CommandError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
 }
 
 /// Connecting would create a queue in a file whose name is mistyped, or that belongs to another application.
 #[cfg(feature = "sqlqueue")]
-pub(crate) async fn require_queue_file(url: &str) -> Result<(), CliError> {
+pub(crate) async fn require_queue_file(url: &str) -> Result<(), CommandError> {
     use aftercommit::sqlqueue::{Config, SqlQueue};
     if !url.starts_with("sqlqueue:") {
         return Ok(());
     }
     let config = Config::new(url)?;
     require_file(config.path())?;
-    if SqlQueue::exists(&config).await.map_err(CliError::context("failed to connect to the broker"))? {
+    if SqlQueue::exists(&config).await.map_err(CommandError::context("failed to connect to the broker"))? {
         return Ok(());
     }
-    Err(CliError::failed(
+    Err(CommandError::failed(
         format!("file {} is not a queue file", config.path().display()),
         "check the path in the URL",
     ))
 }
 
 #[cfg(not(feature = "sqlqueue"))]
-pub(crate) async fn require_queue_file(_: &str) -> Result<(), CliError> {
+pub(crate) async fn require_queue_file(_: &str) -> Result<(), CommandError> {
     Ok(())
 }

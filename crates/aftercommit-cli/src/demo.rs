@@ -3,21 +3,21 @@
 #[cfg(all(feature = "console", feature = "sqlite", feature = "sqlqueue"))]
 mod shop;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_lab::{Demo, Figures, Program};
 
 use crate::args::{DemoArgs, Order};
-use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{CLEANING_UP, interrupted};
 use crate::lab::Progress;
 use crate::output;
 
-pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: DemoArgs) -> Result<u8, CommandError> {
     if args.console {
         #[cfg(all(feature = "console", feature = "sqlite", feature = "sqlqueue"))]
         return shop::run(args.listen.as_deref()).await;
         #[cfg(not(all(feature = "console", feature = "sqlite", feature = "sqlqueue")))]
-        return Err(CliError::NotCompiled(vec!["console", "sqlite", "sqlqueue"]));
+        return Err(CommandError::NotCompiled(vec!["console", "sqlite", "sqlqueue"]));
     }
     let interrupted = interrupted(CLEANING_UP)?;
     let (broker, database) = args.run.urls(None)?;

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use aftercommit::core::{BrokerError, StoreError};
 use aftercommit::inbox::letters::LettersError;
+use aftercommit_diagnostics::command::CommandError;
 
 use self::target::Target;
 use crate::args::{DlqCommand, LettersCommand};
-use crate::error::CliError;
 use crate::inbox::error::TABLES_ADVICE;
 use crate::interrupt::stoppable;
 
@@ -28,7 +28,7 @@ const ON_INTERRUPT: &str = "finishing the current dead letters";
 const NOT_FOUND: &str = "dead letter not found";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(command: DlqCommand) -> Result<u8, CommandError> {
     // Safe to abort at any point: at worst, a dead letter that was already replayed or imported remains queued.
     stoppable(ON_INTERRUPT, async |stop| {
         let command = match &command {
@@ -56,20 +56,20 @@ const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client,
     open transaction, then run the command again (a --wait above 60s waits longer)";
 const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";
 
-fn failed(error: LettersError) -> CliError {
+fn failed(error: LettersError) -> CommandError {
     let advice = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
         LettersError::Store(error) if !error.is_retryable() => TABLES_ADVICE,
         LettersError::Stalled { .. } => STALLED_ADVICE,
         _ => RETRY_ADVICE,
     };
-    CliError::new(error, Some(advice))
+    CommandError::new(error, Some(advice))
 }
 
 /// For an error of the failure table.
-fn store_failed(error: StoreError) -> CliError {
+fn store_failed(error: StoreError) -> CommandError {
     const ADVICE: &str = "check the database, the schema (--schema NAME) and the role's privileges on inbox_failures, which \
         `aftercommit migrate` creates; for dead letters at a broker, pass --broker, --source and --consumer";
     let advice = if error.is_retryable() { RETRY_ADVICE } else { ADVICE };
-    CliError::new(error, Some(advice))
+    CommandError::new(error, Some(advice))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use aftercommit::core::{Broker, Finding};
 use aftercommit::inbox::deployment::Deployment;
 use aftercommit::{Retention, Subscription};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +18,6 @@ use crate::args::{DoctorArgs, StoreArgs, format_duration};
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
 use crate::database::require_queue_file;
-use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,13 +25,13 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Brokers can take this long to notice a dead consumer and redeliver its messages.
 const MIN_RETENTION: Duration = Duration::from_hours(1);
 
-pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
     let config =
         args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
     let broker = broker_url(args.broker.as_deref(), config.as_ref())?;
     let database = database_url(args.database.as_deref(), config.as_ref())?;
     if broker.is_none() && database.is_none() {
-        return Err(CliError::Usage(
+        return Err(CommandError::Usage(
             "nothing to check; pass --broker URL, --database URL or --config FILE".to_owned(),
         ));
     }
@@ -72,7 +72,7 @@ async fn recorded(
     args: &DoctorArgs,
     database: &str,
     broker: Option<&str>,
-) -> Result<Vec<Deployment>, CliError> {
+) -> Result<Vec<Deployment>, CommandError> {
     if broker.is_none() && args.consumer.is_none() {
         return Ok(Vec::new());
     }
@@ -132,7 +132,7 @@ impl Subject {
 
     #[cfg(feature = "console")]
     pub(crate) async fn findings(self: std::sync::Arc<Self>) -> Vec<Finding> {
-        let failed = |error: CliError| {
+        let failed = |error: CommandError| {
             vec![Finding::unseen("everything", error.to_string(), error.advice().unwrap_or_default())]
         };
         self.check(None).await.map_or_else(failed, Report::into_findings)
@@ -143,7 +143,7 @@ impl Subject {
     }
 
     /// With `stop`, it tells the terminal what it waits for.
-    async fn check(&self, stop: Option<&CancellationToken>) -> Result<Report, CliError> {
+    async fn check(&self, stop: Option<&CancellationToken>) -> Result<Report, CommandError> {
         let (mut report, mut subscriptions) = (Report::default(), self.subscriptions.clone());
         // First, because the broker's check compares the retention with its own.
         for (index, subscription) in subscriptions.iter_mut().enumerate() {
@@ -174,8 +174,8 @@ impl Subject {
 async fn wait<T>(
     stop: Option<&CancellationToken>,
     target: &str,
-    check: impl Future<Output = Result<T, CliError>>,
-) -> Result<T, CliError> {
+    check: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     match stop {
         Some(stop) => unless_stopped(stop, target, check).await,
         None => check.await,
@@ -213,7 +213,7 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
 async fn derive_retention(
     broker: &dyn Broker,
     subscriptions: &mut [Subscription],
-) -> Result<Option<Finding>, CliError> {
+) -> Result<Option<Finding>, CommandError> {
     const PLACE: &str = "the inbox retention";
     let derived = Retention::for_sources(broker, &Vec::from_iter(&*subscriptions)).await;
     Ok(match derived {
@@ -236,10 +236,10 @@ async fn check_broker(
     url: &str,
     mut subscriptions: Vec<Subscription>,
     derives_retention: bool,
-) -> Result<Vec<Finding>, CliError> {
+) -> Result<Vec<Finding>, CommandError> {
     require_queue_file(url).await?;
     let broker =
-        aftercommit::connect(url).await.map_err(CliError::context("failed to connect to the broker"))?;
+        aftercommit::connect(url).await.map_err(CommandError::context("failed to connect to the broker"))?;
     if subscriptions.is_empty() {
         let what = "the broker accepts connections, but no consumer was named, so a limit that drops messages would not be noticed";
         return Ok(vec![Finding::unchecked(
@@ -248,8 +248,9 @@ async fn check_broker(
             "pass the --database of a consumer that has run, --consumer and --source, or --config",
         )]);
     }
-    let timed_out =
-        |_| CliError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health");
+    let timed_out = |_| {
+        CommandError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health")
+    };
     let mut findings = Vec::new();
     if derives_retention {
         let derived = tokio::time::timeout(BROKER_TIMEOUT, derive_retention(&*broker, &mut subscriptions));
@@ -258,7 +259,7 @@ async fn check_broker(
     for subscription in &subscriptions {
         let checked =
             tokio::time::timeout(BROKER_TIMEOUT, broker.diagnose(subscription)).await.map_err(timed_out)?;
-        findings.extend(checked.map_err(CliError::context("failed to check the broker"))?);
+        findings.extend(checked.map_err(CommandError::context("failed to check the broker"))?);
     }
     Ok(findings)
 }

@@ -1,6 +1,7 @@
 //! Exit codes, as listed in `--help`, and error reports.
 
-use crate::error::CliError;
+use aftercommit_diagnostics::command::{CommandError, STATUS};
+
 use crate::output;
 
 pub(crate) const OK: u8 = 0;
@@ -14,7 +15,7 @@ pub(crate) const INCONCLUSIVE: u8 = 4;
 pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Prints the error to stderr and, with `json`, as an object to stdout. Returns the exit code.
-pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
+pub(crate) fn report(error: &CommandError, json: bool, notes: &[String]) -> u8 {
     let code = print_error(error, notes);
     if json {
         output::out(error_object(&error.to_string(), error.advice().as_deref(), code));
@@ -23,14 +24,14 @@ pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
 }
 
 /// Prints the error, notes and advice to stderr. Returns the exit code.
-pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
+pub(crate) fn print_error(error: &CommandError, notes: &[String]) -> u8 {
     if output::is_json() {
-        tracing::error!(target: output::STATUS, remedy = error.advice(), exitCode = code(error), "{error}");
+        tracing::error!(target: STATUS, remedy = error.advice(), exitCode = code(error), "{error}");
         return code(error);
     }
     output::err(format!("error: {error}"));
     // A usage error already names the option or variable that supplied the URL.
-    if !matches!(error, CliError::Interrupted | CliError::Usage(_)) {
+    if !matches!(error, CommandError::Interrupted | CommandError::Usage(_)) {
         notes.iter().for_each(output::err);
     }
     if let Some(advice) = error.advice() {
@@ -39,10 +40,10 @@ pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
     code(error)
 }
 
-pub(crate) const fn code(error: &CliError) -> u8 {
+pub(crate) const fn code(error: &CommandError) -> u8 {
     match error {
-        CliError::Usage(_) | CliError::InvalidLine(_) => USAGE,
-        CliError::Interrupted => INTERRUPTED,
+        CommandError::Usage(_) | CommandError::InvalidLine(_) => USAGE,
+        CommandError::Interrupted => INTERRUPTED,
         _ => NOT_RUN,
     }
 }
@@ -54,12 +55,12 @@ pub(crate) fn error_object(error: &str, advice: Option<&str>, code: u8) -> serde
 /// Adds the keys of [`error_object`] to a command's totals. `failure` is the reason for [`FAILED`], if there is no error.
 pub(crate) fn with_result(
     mut totals: serde_json::Value,
-    error: Option<&CliError>,
+    error: Option<&CommandError>,
     failure: Option<&str>,
     code: u8,
 ) -> serde_json::Value {
-    totals["error"] = error.map(CliError::to_string).or(failure.map(str::to_owned)).into();
-    totals["remedy"] = error.and_then(CliError::advice).into();
+    totals["error"] = error.map(CommandError::to_string).or(failure.map(str::to_owned)).into();
+    totals["remedy"] = error.and_then(CommandError::advice).into();
     totals["exitCode"] = code.into();
     totals
 }

@@ -8,16 +8,16 @@ mod show;
 mod stats;
 
 use aftercommit::core::StoreError;
+use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use self::error::{LABEL, failed};
 use crate::args::inbox::RecordsCommand;
 use crate::consumer::known;
 use crate::database::Database;
-use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 
-pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CommandError> {
     let url = command.resolve()?;
     stoppable("finishing the current batch", async |stop| {
         let records = command.records();
@@ -45,6 +45,6 @@ pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CliError> {
 async fn read<T>(
     stop: &CancellationToken,
     query: impl Future<Output = Result<T, StoreError>>,
-) -> Result<T, CliError> {
+) -> Result<T, CommandError> {
     unless_stopped(stop, "the database to read the inbox", async { query.await.map_err(failed) }).await
 }

@@ -11,24 +11,22 @@ mod unit;
 use std::io::Write as _;
 
 use aftercommit::core::inert;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, shell_quote};
 
 use self::fields::Fields;
 use self::mirror::Format;
-#[cfg(feature = "mysql")]
-pub(crate) use self::statement::other_row_error;
 use crate::args::{InitArgs, StoreArgs, url};
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::{exit, output, samples};
 
 const AVRO_ADVICE: &str = "the sample is in Avro's JSON encoding, so its values were not checked; set `schema_registry` in the config file";
 
-pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CommandError> {
     let samples = samples::read(&args.sample)?;
     let fields = Fields::of(samples.iter().filter_map(|sample| sample.body.as_deref())).ok_or_else(|| {
         let name = args.sample.display();
-        CliError::Usage(format!(
+        CommandError::Usage(format!(
             "{name} has no JSON object; write a message's body in it, not a list of them"
         ))
     })?;
@@ -46,8 +44,8 @@ pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CliError> {
     let written = async {
         let table = columns::read(&database, &args.table).await;
         let table =
-            table.map_err(CliError::context("failed to read the table's columns"))?.ok_or_else(|| {
-                CliError::Usage(format!(
+            table.map_err(CommandError::context("failed to read the table's columns"))?.ok_or_else(|| {
+                CommandError::Usage(format!(
                     "the table {} does not exist; create it, or correct --table",
                     args.table
                 ))
@@ -63,12 +61,12 @@ pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CliError> {
     database.close().await;
     let (config, mut warnings) = written?;
     warnings.extend(format.is_avro.then(|| AVRO_ADVICE.to_owned()));
-    warnings.extend(time_zone.map_err(CliError::context("failed to read the server's time zone"))?);
+    warnings.extend(time_zone.map_err(CommandError::context("failed to read the server's time zone"))?);
     let file = if let Some(path) = &args.output {
         let name = path.display().to_string();
         let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(config.as_bytes()));
         written.map_err(|error| {
-            CliError::Usage(format!("failed to create {name}: {error}; pass another --output"))
+            CommandError::Usage(format!("failed to create {name}: {error}; pass another --output"))
         })?;
         output::err(format!("wrote {name}"));
         shell_quote(&name)

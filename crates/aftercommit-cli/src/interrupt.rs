@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use aftercommit_diagnostics::command::CommandError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::CliError;
 use crate::output;
 
 /// Signals this close to the first count as one, because `timeout` signals the process and then its group.
@@ -18,8 +18,8 @@ pub(crate) const CLEANING_UP: &str = "stopping child processes and cleaning up";
 
 /// Takes over SIGINT, SIGQUIT, SIGTERM and SIGHUP, and returns a closure that waits for the next of them. On the first,
 /// it prints `operation`, which describes the cleanup.
-pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), CliError> {
-    let wait = |kind| signal(kind).map_err(CliError::context("failed to install signal handlers"));
+pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), CommandError> {
+    let wait = |kind| signal(kind).map_err(CommandError::context("failed to install signal handlers"));
     let mut int = wait(SignalKind::interrupt())?;
     let mut quit = wait(SignalKind::quit())?;
     let mut term = wait(SignalKind::terminate())?;
@@ -56,8 +56,8 @@ pub(crate) fn interrupted(operation: &'static str) -> Result<impl AsyncFnMut(), 
 /// the operation.
 pub(crate) async fn stoppable(
     action: &'static str,
-    operation: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CliError>,
-) -> Result<u8, CliError> {
+    operation: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CommandError>,
+) -> Result<u8, CommandError> {
     let mut interrupted = interrupted(action)?;
     let stop = CancellationToken::new();
     let twice = async {
@@ -67,7 +67,7 @@ pub(crate) async fn stoppable(
     };
     tokio::select! {
         done = operation(&stop) => done,
-        () = twice => Err(CliError::Interrupted),
+        () = twice => Err(CommandError::Interrupted),
     }
 }
 
@@ -75,15 +75,15 @@ pub(crate) async fn stoppable(
 pub(crate) async fn unless_stopped<T>(
     stop: &CancellationToken,
     target: &str,
-    operation: impl Future<Output = Result<T, CliError>>,
-) -> Result<T, CliError> {
+    operation: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     let notice = async {
         tokio::time::sleep(NOTICE_AFTER).await;
         output::err(format!("waiting for {target}"));
         std::future::pending().await
     };
     tokio::select! {
-        done = stop.run_until_cancelled(operation) => done.unwrap_or(Err(CliError::Interrupted)),
+        done = stop.run_until_cancelled(operation) => done.unwrap_or(Err(CommandError::Interrupted)),
         never = notice => never,
     }
 }

@@ -2,17 +2,17 @@
 
 use std::path::PathBuf;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 pub(crate) use aftercommit_lab::role;
 use aftercommit_lab::{Archive, Experiment, LabError, LogLine, Program, Report, Verdict, Watch};
 
 use crate::args::{self, LabArgs};
-use crate::error::CliError;
 use crate::exit;
 use crate::interrupt::{CLEANING_UP, interrupted};
 use crate::output;
 
-pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: LabArgs) -> Result<u8, CommandError> {
     let interrupted = interrupted(CLEANING_UP)?;
     let (broker, database) = args.run.urls(Some(args.kind))?;
     let counter = args.counter.map(Into::into);
@@ -31,7 +31,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
         args::Experiment::RelayCrash => experiment.relay_crash(&progress, interrupted).await?,
     };
     // Store first, so that the single JSON object can include a storage error. The result is printed either way.
-    let stored = archive.store(&report).map_err(CliError::from);
+    let stored = archive.store(&report).map_err(CommandError::from);
     if args.run.json {
         output::out(json(&report, stored.as_ref().err()))
     } else {
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     })
 }
 
-fn json(report: &Report, not_stored: Option<&CliError>) -> serde_json::Value {
+fn json(report: &Report, not_stored: Option<&CommandError>) -> serde_json::Value {
     let mut object = report.card.to_json();
     if let Some(error) = not_stored {
         object["error"] = error.to_string().into();
@@ -64,10 +64,10 @@ fn print(report: &Report) {
 }
 
 /// Follows the XDG base directory specification, which ignores relative paths.
-fn data_folder() -> Result<PathBuf, CliError> {
+fn data_folder() -> Result<PathBuf, CommandError> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let data = absolute("XDG_DATA_HOME").or_else(|| Some(absolute("HOME")?.join(".local/share")));
-    let data = data.ok_or_else(|| CliError::Usage("no home folder found; pass --out DIR".to_owned()))?;
+    let data = data.ok_or_else(|| CommandError::Usage("no home folder found; pass --out DIR".to_owned()))?;
     Ok(data.join("aftercommit/lab"))
 }
 
@@ -89,7 +89,7 @@ impl Watch for Progress {
     }
 }
 
-impl From<LabError> for CliError {
+impl From<LabError> for CommandError {
     fn from(error: LabError) -> Self {
         match error {
             LabError::Usage(message) => Self::Usage(message),

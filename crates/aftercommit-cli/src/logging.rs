@@ -1,16 +1,18 @@
 //! Sends the log to stderr, as text or as JSON.
 
+use std::fmt::Debug;
 use std::io::{self, Write};
 
-use tracing::{Level, Metadata};
-use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
-use tracing_subscriber::layer::SubscriberExt as _;
+use aftercommit_diagnostics::command::{CommandError, STATUS};
+use tracing::field::Field;
+use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, Targets, filter_fn};
+use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer as _};
+use tracing_subscriber::{EnvFilter, Layer};
 
 use crate::args::{Command, LogFormat};
-use crate::error::CliError;
-use crate::output::{self, STATUS};
+use crate::output;
 use crate::telemetry::{self, Exporter};
 
 /// Errors, stalled destinations and warnings about a database URL or the audit log. lapin is off because it logs intentional
@@ -28,7 +30,7 @@ const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
 const DEMO_FILTER: &str = "aftercommit_inbox::lane::failure=off";
 
 /// `RUST_LOG` replaces the default filter. Returns the span exporter, if there is one, for the caller to flush.
-pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
+pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CommandError> {
     let more = match command {
         _ if command.service().is_some() => SERVICE_FILTER,
         Command::Migrate(_) | Command::Doctor(_) => INDEX_FILTER,
@@ -51,12 +53,20 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
             log.json().flatten_event(true).with_span_list(false).boxed()
         }
         #[cfg(not(feature = "json-logs"))]
-        LogFormat::Json => return Err(CliError::NotCompiled(vec!["json-logs"])),
+        LogFormat::Json => return Err(CommandError::NotCompiled(vec!["json-logs"])),
     };
     // A failure is reported only once the log is installed, so that it has the log's format.
     let exporter = telemetry::start(command);
     let spans = exporter.as_ref().ok().and_then(Option::as_ref).map(Exporter::layer);
-    tracing_subscriber::registry().with(log.with_filter(filter)).with(spans).init();
+    let is_logged = filter_fn(|metadata| output::is_json() || metadata.target() != STATUS)
+        .with_max_level_hint(LevelFilter::TRACE);
+    let status = (!output::is_json())
+        .then(|| StatusLines.with_filter(Targets::new().with_target(STATUS, Level::INFO)));
+    tracing_subscriber::registry()
+        .with(log.with_filter(filter.and(is_logged)))
+        .with(status)
+        .with(spans)
+        .init();
     // The parent of a child process has already warned.
     if is_invalid && !matches!(command, Command::Role) {
         output::warn("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
@@ -74,6 +84,15 @@ fn has_no_credentials(metadata: &Metadata<'_>) -> bool {
         // Statements, without their parameters.
         "sqlx::query" => true,
         target => target.starts_with("aftercommit") || *metadata.level() <= Level::INFO,
+    }
+}
+
+/// Prints the engines' messages to the operator as the commands print their own, without a time, level or target.
+struct StatusLines;
+
+impl<S: Subscriber> Layer<S> for StatusLines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        event.record(&mut |_: &Field, text: &dyn Debug| output::err(format_args!("{text:?}")));
     }
 }
 

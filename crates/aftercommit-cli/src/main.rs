@@ -17,21 +17,19 @@ mod database;
 mod demo;
 mod dlq;
 mod doctor;
-mod error;
 mod exit;
 mod inbox;
 #[cfg(feature = "_database")]
 mod init;
 mod interrupt;
-mod json;
 mod lab;
 mod logging;
 #[cfg(test)]
 mod manual;
-mod mapping;
 mod message;
 #[cfg(feature = "_database")]
 mod migrate;
+#[cfg(feature = "_database")]
 mod mirror;
 mod outbox;
 mod output;
@@ -48,10 +46,10 @@ mod telemetry;
 
 use std::process::ExitCode;
 
+use aftercommit_diagnostics::command::{CommandError, USAGE_ADVICE};
 use clap::{CommandFactory, Parser};
 
 use args::{Args, Command, InboxCommand};
-use error::{CliError, USAGE_ADVICE};
 
 /// A message is allocated on one thread and freed on another, which is slow with glibc's allocator.
 #[global_allocator]
@@ -69,7 +67,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            let error = CliError::context("failed to start the async runtime")(error);
+            let error = CommandError::context("failed to start the async runtime")(error);
             return ExitCode::from(exit::report(&error, command.json(), &[]));
         }
     };
@@ -91,23 +89,23 @@ async fn run(command: Command) -> ExitCode {
         Command::Migrate(args) => migrate::run(&args).await,
         #[cfg(not(feature = "_database"))]
         Command::Migrate(args) => {
-            args.connection.resolve().and(Err(CliError::NotCompiled(database::FEATURES.into())))
+            args.connection.resolve().and(Err(CommandError::NotCompiled(database::FEATURES.into())))
         }
         #[cfg(feature = "_database")]
         Command::Consume(args) => consume::run(&args).await,
         #[cfg(not(feature = "_database"))]
         Command::Consume(_) | Command::Init(_) | Command::Mirror(_) => {
-            Err(CliError::NotCompiled(database::FEATURES.into()))
+            Err(CommandError::NotCompiled(database::FEATURES.into()))
         }
         #[cfg(feature = "_database")]
         Command::Init(args) => init::run(args).await,
         #[cfg(feature = "_database")]
-        Command::Mirror(args) => mirror::command::run(&args.command).await,
+        Command::Mirror(args) => mirror::run(&args.command).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
         #[cfg(feature = "console")]
         Command::Console(args) => console::run(&args).await,
         #[cfg(not(feature = "console"))]
-        Command::Console(_) => Err(CliError::NotCompiled(vec!["console"])),
+        Command::Console(_) => Err(CommandError::NotCompiled(vec!["console"])),
         Command::Status(args) => status::run(&args).await,
         Command::Audit(args) => audit::run(&args).await,
         Command::Publish(args) => publish::run(&args).await,
@@ -120,7 +118,7 @@ async fn run(command: Command) -> ExitCode {
             #[cfg(feature = "_database")]
             InboxCommand::Reconcile(args) => reconcile::run(&args).await,
             #[cfg(not(feature = "_database"))]
-            InboxCommand::Reconcile(_) => Err(CliError::NotCompiled(database::FEATURES.into())),
+            InboxCommand::Reconcile(_) => Err(CommandError::NotCompiled(database::FEATURES.into())),
         },
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -6,11 +6,11 @@ use std::error::Error;
 
 use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
 use aftercommit::outbox::OutboxStore as _;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, describe};
 
 use crate::args::{MigrateArgs, StoreArgs};
 use crate::database::{Database, Purpose, with_store};
-use crate::error::CliError;
 use crate::{exit, output};
 
 /// Advice for tables that belong to another application, or to a newer version.
@@ -21,7 +21,7 @@ const FILE_ADVICE: &str = "use the version that created these tables, or a newer
 const RETRY_ADVICE: &str =
     "fix the cause, then run the command again; an interrupted migration is safe to repeat";
 
-pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CommandError> {
     if let Some(kind) = &args.print {
         output::raw(script(kind, &args.store)?.as_bytes());
         return Ok(exit::OK);
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
     done.map(|()| exit::OK)
 }
 
-fn script(kind: &str, store: &StoreArgs) -> Result<String, CliError> {
+fn script(kind: &str, store: &StoreArgs) -> Result<String, CommandError> {
     match DatabaseKind::of(&format!("{kind}:"))? {
         #[cfg(feature = "postgres")]
         DatabaseKind::Postgres => Ok(store.postgres(Purpose::Migrate)?.migration_sql()),
@@ -43,17 +43,17 @@ fn script(kind: &str, store: &StoreArgs) -> Result<String, CliError> {
         DatabaseKind::MySql => Ok(store.mysql(Purpose::Migrate)?.migration_sql()),
         #[cfg(feature = "sqlite")]
         DatabaseKind::Sqlite => Ok(store.sqlite(Purpose::Migrate)?.migration_sql()),
-        other => Err(CliError::NotCompiled(vec![other.name()])),
+        other => Err(CommandError::NotCompiled(vec![other.name()])),
     }
 }
 
-async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CliError> {
+async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CommandError> {
     let backend = database.backend();
     let location = backend.location().await.map_err(|error| failed(error, "the database", RETRY_ADVICE))?;
     let failed = |error| failed(error, &location, advice);
     let version = async || {
         let version = backend.version(&format!("{prefix}inbox_schema_versions")).await;
-        version.map_err(CliError::context_or("failed to read the schema version", advice))
+        version.map_err(CommandError::context_or("failed to read the schema version", advice))
     };
     let pending = async || with_store!(database, |store| store.pending_tables().await).map_err(failed);
     let migrated = async {
@@ -66,7 +66,7 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
             ));
             before.1.clear();
         }
-        Ok::<_, CliError>((before, version().await?))
+        Ok::<_, CommandError>((before, version().await?))
     };
     let (before, after) = wait::with_notice(migrated, async || backend.lock_holders().await).await?;
     let checked = async {
@@ -81,13 +81,13 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
 }
 
 /// Applied versions are recorded, so a migration does not recreate what was dropped later. The check finds that.
-fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), CliError> {
+fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), CommandError> {
     const RESTORE: &str = "if a privilege is missing, grant it; otherwise restore what was dropped or altered from a backup; or, if \
         the data is not needed, drop all tables that `migrate` creates, including inbox_schema_versions, and run it again";
     match checked {
         Ok(()) => Ok(()),
         Err(error) if error.fault() == Fault::Schema => {
-            Err(CliError::context_or(format!("the tables in {location} are unusable"), RESTORE)(error))
+            Err(CommandError::context_or(format!("the tables in {location} are unusable"), RESTORE)(error))
         }
         Err(error) => {
             output::err(format!(
@@ -126,15 +126,15 @@ fn report(location: &str, prefix: &str, (before, added): (Option<i32>, Vec<&str>
     }
 }
 
-fn failed(error: StoreError, location: &str, tables: &'static str) -> CliError {
+fn failed(error: StoreError, location: &str, tables: &'static str) -> CommandError {
     let what = format!("failed to migrate {location}");
     let advice = if error.fault() == Fault::Schema { tables } else { RETRY_ADVICE };
     match error {
         // The store's own message names settings that the CLI does not have.
-        error if error.fault() == Fault::Schema && error.source().is_some() => CliError::failed(
+        error if error.fault() == Fault::Schema && error.source().is_some() => CommandError::failed(
             format!("{what}: a table name is already in use, or the tables were altered"),
             advice,
         ),
-        error => CliError::context_or(what, advice)(error),
+        error => CommandError::context_or(what, advice)(error),
     }
 }

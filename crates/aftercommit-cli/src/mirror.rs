@@ -4,33 +4,32 @@ use std::path::Path;
 use std::time::Duration;
 
 use aftercommit::Subscription;
+use aftercommit::admin::Admin;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, check_database_url};
+use aftercommit_mirror::{Connector, Databases, Mirror, Original, Outcome, Pair, inspect, setup, verify};
 use serde_json::json;
 
-use super::inspect::{self, Connector};
-use super::pair::{Databases, Pair};
-use super::{Mirror, verify};
 use crate::args::StoreArgs;
 use crate::args::mirror::{MirrorCommand, Setup, TablesArgs};
 use crate::args::url::ORIGINAL;
 use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
-use crate::doctor::report::Report;
-use crate::error::CliError;
+use crate::doctor::report::{Area, Report};
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::{exit, output};
 
 const ORIGINAL_LABEL: DatabaseLabel =
     DatabaseLabel { name: "the original's database", advice: "check the URL in --original" };
 
-pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
     let args = command.tables();
     let config = Config::load(&args.config, args.database.as_deref())?;
     let mirrors = selected(&config, args)?;
     let copy_url = required_database_url(args.database.as_deref(), Some(&config))?;
     let original_url = ORIGINAL.required(args.original.as_deref(), check_database_url)?;
     if DatabaseKind::of(&original_url)? == DatabaseKind::Sqlite {
-        return Err(CliError::Usage(
+        return Err(CommandError::Usage(
             "--original: Debezium does not read SQLite; pass a PostgreSQL or MySQL URL".to_owned(),
         ));
     }
@@ -38,12 +37,18 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CliError> {
     stoppable("stopping", async |stop| {
         let open = async {
             let original = Database::open(&original_url, &StoreArgs::default(), ORIGINAL_LABEL).await?;
-            Ok(Databases {
-                original,
-                copy: Database::open(&copy_url, &args.store, DatabaseLabel::ONLY).await?,
-            })
+            Ok((original, Database::open(&copy_url, &args.store, DatabaseLabel::ONLY).await?))
         };
-        let databases = unless_stopped(stop, "the databases", open).await?;
+        let (original, copy) = unless_stopped(stop, "the databases", open).await?;
+        let databases = Databases {
+            original: Original {
+                database: original.for_mirrors(),
+                kind: original.backend().facts().kind,
+                name: original.name(),
+                address: original.backend().host().unwrap_or_default(),
+            },
+            copy: copy.for_mirrors(),
+        };
         let work = async {
             let mut pairs = Vec::new();
             for mirror in mirrors {
@@ -55,12 +60,12 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CliError> {
                     check(&databases, &pairs, connector.as_deref(), args.json).await
                 }
                 MirrorCommand::Verify { wait, limit, .. } => {
-                    compare(&databases, pairs, *wait, *limit, args.json).await
+                    compare(&databases, &copy.admin()?, pairs, *wait, *limit, args.json).await
                 }
             }
         };
-        let done = stop.run_until_cancelled(work).await.unwrap_or(Err(CliError::Interrupted));
-        tokio::join!(databases.original.close(), databases.copy.close());
+        let done = stop.run_until_cancelled(work).await.unwrap_or(Err(CommandError::Interrupted));
+        tokio::join!(original.close(), copy.close());
         done
     })
     .await
@@ -69,12 +74,12 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CliError> {
 fn selected<'a>(
     config: &'a Config,
     args: &TablesArgs,
-) -> Result<Vec<(&'a Subscription, &'a Mirror)>, CliError> {
+) -> Result<Vec<(&'a Subscription, &'a Mirror)>, CommandError> {
     let subscriptions =
         config.subscriptions.iter().filter(|it| args.source.as_ref().is_none_or(|name| *name == it.source));
     let mirrors = Vec::from_iter(subscriptions.filter_map(|it| Some((it, config.mirrors.get(&it.source)?))));
     let file = args.config.display();
-    Err(CliError::Usage(match (mirrors.len(), &args.source) {
+    Err(CommandError::Usage(match (mirrors.len(), &args.source) {
         (0, Some(source)) => format!("{file} has no mirror of {source}; correct --source"),
         (0, None) => format!("{file} has no mirror; add `mirror = \"TABLE\"` to a source"),
         (2.., _) if args.table.is_some() => format!("{file} has several mirrors; pass --source with --table"),
@@ -82,10 +87,10 @@ fn selected<'a>(
     }))
 }
 
-async fn print(setup: Setup, databases: &Databases, pairs: &[Pair<'_>]) -> Result<u8, CliError> {
+async fn print(setup: Setup, databases: &Databases, pairs: &[Pair<'_>]) -> Result<u8, CommandError> {
     output::out(match setup {
-        Setup::Publication => inspect::setup::statements(databases, pairs).await?,
-        Setup::Connector => inspect::setup::connector(databases, pairs),
+        Setup::Publication => setup::statements(databases, pairs).await?,
+        Setup::Connector => setup::connector(databases, pairs),
     });
     Ok(exit::OK)
 }
@@ -95,25 +100,28 @@ async fn check(
     pairs: &[Pair<'_>],
     file: Option<&Path>,
     as_json: bool,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let connector = file.map(Connector::read).transpose()?;
     let mut report = Report::default();
-    for pair in pairs {
-        inspect::run(databases, pair, connector.as_ref(), &mut report).await?;
+    for findings in inspect(databases, pairs, connector.as_ref()).await? {
+        report.add(Area::Original, findings.original);
+        report.add(Area::Copy, findings.copy);
+        report.add(Area::Connector, findings.connector);
     }
     Ok(report.print(as_json))
 }
 
 async fn compare(
     databases: &Databases,
+    admin: &Admin,
     pairs: Vec<Pair<'_>>,
     wait: Duration,
     limit: usize,
     as_json: bool,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let mut outcomes = Vec::new();
     for pair in pairs {
-        let outcome = verify::run(databases, pair, wait, limit).await?;
+        let outcome = verify(databases, admin, pair, wait, limit).await?;
         if !as_json {
             output::out(outcome.to_text());
         }
@@ -124,7 +132,7 @@ async fn compare(
     let differs = outcomes.iter().any(|it| !it.is_equal());
     let code = if differs { exit::FAILED } else { error_code.unwrap_or(exit::OK) };
     if as_json {
-        let mirrors = json!({ "mirrors": Vec::from_iter(outcomes.iter().map(verify::Outcome::to_json)) });
+        let mirrors = json!({ "mirrors": Vec::from_iter(outcomes.iter().map(Outcome::to_json)) });
         output::out(exit::with_result(
             mirrors,
             error,

@@ -8,11 +8,11 @@ mod scheduled;
 
 use aftercommit::admin::EventAction;
 use aftercommit::core::StoreError;
+use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::outbox::OutboxCommand;
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 use crate::relay::TABLES_ADVICE;
 
@@ -20,7 +20,7 @@ const ON_INTERRUPT: &str = "finishing the current batch";
 const NOT_FOUND: &str = "event not found";
 const LABEL: DatabaseLabel = DatabaseLabel { name: "the outbox's database", advice: TABLES_ADVICE };
 
-pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CommandError> {
     // Safe to abort at any point, because each event changes atomically.
     stoppable(ON_INTERRUPT, async |stop| {
         let (filter, events) = (command.filter()?, command.events());
@@ -50,13 +50,13 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
 
 async fn unless_stopped<T>(
     stop: &CancellationToken,
-    operation: impl Future<Output = Result<T, CliError>>,
-) -> Result<T, CliError> {
+    operation: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     interrupt::unless_stopped(stop, "the database", operation).await
 }
 
-fn failed(error: StoreError) -> CliError {
+fn failed(error: StoreError) -> CommandError {
     const RETRY_ADVICE: &str = "nothing is lost; run the command again";
     let advice = if error.is_retryable() { RETRY_ADVICE } else { TABLES_ADVICE };
-    CliError::new(error, Some(advice))
+    CommandError::new(error, Some(advice))
 }

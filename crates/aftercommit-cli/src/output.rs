@@ -7,14 +7,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::is_terminal_control;
+use aftercommit_diagnostics::command;
 
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
 
 static IS_OPEN: AtomicBool = AtomicBool::new(true);
-
-/// The target of the program's own messages in a JSON log.
-pub(crate) const STATUS: &str = "aftercommit::status";
 
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -58,7 +56,7 @@ pub(crate) fn record_write(written: std::io::Result<()>) {
 /// Prints a line to stderr.
 pub(crate) fn err(text: impl Display) {
     if is_json() {
-        tracing::info!(target: STATUS, "{text}");
+        command::inform(text);
     } else {
         let _ = writeln!(std::io::stderr().lock(), "{}", escaped(text));
     }
@@ -67,7 +65,7 @@ pub(crate) fn err(text: impl Display) {
 /// Like [`err`], but a JSON log marks it as a warning.
 pub(crate) fn warn(text: impl Display) {
     if is_json() {
-        tracing::warn!(target: STATUS, "{text}");
+        command::warn(text);
     } else {
         err(text);
     }

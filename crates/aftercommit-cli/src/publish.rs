@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit::core::{PublishError, inert};
 use aftercommit::{Destination, Message, Outgoing, Publisher, product_of};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use tokio::sync::mpsc;
@@ -22,7 +23,6 @@ use self::lines::Input;
 use self::template::Template;
 use crate::args::PublishArgs;
 use crate::config::{Config, broker_url, missing_url};
-use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::{exit, output};
 
@@ -33,9 +33,9 @@ const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A message and its line number, or why the input ends early.
-type Item = Result<(u64, Message), CliError>;
+type Item = Result<(u64, Message), CommandError>;
 
-pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CommandError> {
     let config = args.config.as_deref().map(|path| Config::load(path, None)).transpose()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
     let to = destination(args, config.as_ref(), &url)?;
@@ -67,34 +67,34 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
     .await
 }
 
-fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result<Destination, CliError> {
+fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result<Destination, CommandError> {
     let name = args.to.as_deref().or_else(|| config?.only_source());
     let name = name.ok_or_else(|| {
-        CliError::Usage("the config file has several sources; choose one with --to".to_owned())
+        CommandError::Usage("the config file has several sources; choose one with --to".to_owned())
     })?;
-    let broker = product_of(url).map_err(|error| CliError::new(error, None))?;
+    let broker = product_of(url).map_err(|error| CommandError::new(error, None))?;
     match (&args.exchange, broker.routes) {
         // The default exchange routes by queue name.
         (exchange, true) => Ok(Destination::new(exchange.clone().unwrap_or_default()).with_routing_key(name)),
         (None, false) => Ok(Destination::new(name)),
         (Some(_), false) => {
-            Err(CliError::Usage(format!("{} has no exchanges; omit --exchange", broker.name)))
+            Err(CommandError::Usage(format!("{} has no exchanges; omit --exchange", broker.name)))
         }
     }
 }
 
-async fn connect(url: &str, config: Option<&Config>) -> Result<Box<dyn Publisher>, CliError> {
+async fn connect(url: &str, config: Option<&Config>) -> Result<Box<dyn Publisher>, CommandError> {
     const FAILED: &str = "failed to connect to the broker";
-    let broker = aftercommit::connect(url).await.map_err(CliError::context(FAILED))?;
+    let broker = aftercommit::connect(url).await.map_err(CommandError::context(FAILED))?;
     for subscription in config.filter(|config| config.declare).iter().flat_map(|config| &config.subscriptions)
     {
-        broker.declare(subscription).await.map_err(CliError::context("failed to create the source"))?;
+        broker.declare(subscription).await.map_err(CommandError::context("failed to create the source"))?;
     }
-    broker.publisher().await.map_err(CliError::context(FAILED))
+    broker.publisher().await.map_err(CommandError::context(FAILED))
 }
 
 /// Reads on a thread of its own, because standard input can block for ever.
-fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<Item>, CliError> {
+fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<Item>, CommandError> {
     let (input, template) = (Input::open(file)?, Arc::clone(template));
     let (sender, receiver) = mpsc::channel(16);
     let reading = move || {
@@ -104,13 +104,16 @@ fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<
         });
         ended.or_else(|error| sender.blocking_send(Err(error)).map_err(drop))
     };
-    std::thread::Builder::new().spawn(reading).map_err(CliError::context("failed to start a thread"))?;
+    std::thread::Builder::new().spawn(reading).map_err(CommandError::context("failed to start a thread"))?;
     Ok(receiver)
 }
 
-async fn validate(mut items: mpsc::Receiver<Item>, stop: &CancellationToken) -> Result<Largest, CliError> {
+async fn validate(
+    mut items: mpsc::Receiver<Item>,
+    stop: &CancellationToken,
+) -> Result<Largest, CommandError> {
     let (mut progress, mut largest) = (Progress::new("checked"), Largest::default());
-    while let Some(item) = stop.run_until_cancelled(items.recv()).await.ok_or(CliError::Interrupted)? {
+    while let Some(item) = stop.run_until_cancelled(items.recv()).await.ok_or(CommandError::Interrupted)? {
         let (number, message) = item.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
         largest.record(number, &message);
         progress.advance();
@@ -125,7 +128,7 @@ async fn send(
     publisher: &dyn Publisher,
     to: &Destination,
     stop: &CancellationToken,
-) -> (u64, Result<(), CliError>) {
+) -> (u64, Result<(), CommandError>) {
     let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
     let mut progress = Progress::new("published");
     let (mut input_ended, mut first_failure) = (None, None);
@@ -141,7 +144,7 @@ async fn send(
                 }
                 Some(Some(Err(error))) => input_ended = Some(Err(error)),
                 Some(None) => input_ended = Some(Ok(())),
-                None => input_ended = Some(Err(CliError::Interrupted)),
+                None => input_ended = Some(Err(CommandError::Interrupted)),
             },
             Some((number, size, result)) = in_flight.next() => {
                 bytes -= size;
@@ -155,7 +158,7 @@ async fn send(
     }
 }
 
-fn not_confirmed(line: u64, error: &PublishError) -> CliError {
+fn not_confirmed(line: u64, error: &PublishError) -> CommandError {
     let fix = match error {
         PublishError::Unroutable { .. } => {
             "check --to, or pass --config FILE, which creates the consumer's queue"
@@ -163,7 +166,7 @@ fn not_confirmed(line: u64, error: &PublishError) -> CliError {
         PublishError::TooLarge { .. } => largest::FIX,
         _ => "fix the cause named above",
     };
-    CliError::failed(
+    CommandError::failed(
         format!("failed to publish line {line}: {}", inert(describe(error))),
         format!(
             "{fix}; the lines before it are confirmed, and some after it may be. Consumers skip an id that is published again"

@@ -8,10 +8,10 @@ mod report;
 
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::ReconcileArgs;
-use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::output;
 use compare::{Findings, compare};
@@ -19,16 +19,16 @@ use keys::KeyQuery;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CommandError> {
     // Safe to abort at any point, because it only reads.
     stoppable("stopping", async |stop: &CancellationToken| {
         let done = stop.run_until_cancelled(reconcile(args)).await;
-        done.unwrap_or(Err(CliError::Interrupted))
+        done.unwrap_or(Err(CommandError::Interrupted))
     })
     .await
 }
 
-async fn reconcile(args: &ReconcileArgs) -> Result<u8, CliError> {
+async fn reconcile(args: &ReconcileArgs) -> Result<u8, CommandError> {
     let [first, second] = args.databases()?;
     let mut findings = Findings::new(args.limit);
     let mut left = KeyQuery::open(&first, "--keys", &args.keys).await?;

@@ -8,11 +8,11 @@ use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit::core::{Signal, inert, is_terminal_control};
 use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
 use crate::args::{RelayArgs, StoreArgs};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
-use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::service::Service;
 use crate::{exit, output, shell};
@@ -22,7 +22,7 @@ const ON_INTERRUPT: &str = "finishing the events in flight";
 pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are missing, check that this is the producer's \
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
-pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
     let (broker, database) = args.urls()?;
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
@@ -52,12 +52,13 @@ async fn start(
     args: &RelayArgs,
     broker: &str,
     database: &str,
-) -> Result<(Running, Arc<dyn Broker>, Database), CliError> {
-    let broker =
-        aftercommit::connect(broker).await.map_err(CliError::context("failed to connect to the broker"))?;
+) -> Result<(Running, Arc<dyn Broker>, Database), CommandError> {
+    let broker = aftercommit::connect(broker)
+        .await
+        .map_err(CommandError::context("failed to connect to the broker"))?;
     let store = args.store.for_relay(args.tuning.lanes);
     let database = Database::open_for(Purpose::Service, database, &store, DatabaseLabel::ONLY).await?;
-    let running: Result<Running, CliError> =
+    let running: Result<Running, CommandError> =
         with_store!(&database, |store| start_on(args, store.outbox(), &broker).await);
     match running {
         Ok(running) => Ok((running, broker, database)),
@@ -72,7 +73,7 @@ async fn start_on<S: OutboxStore>(
     args: &RelayArgs,
     outbox: S,
     broker: &Arc<dyn Broker>,
-) -> Result<Running, CliError> {
+) -> Result<Running, CommandError> {
     let store = args.store.clone();
     let relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
         output::warn(format!(
@@ -121,11 +122,13 @@ async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
     }
 }
 
-fn failed(error: RelayError) -> CliError {
+fn failed(error: RelayError) -> CommandError {
     match error {
         RelayError::Config(error) => error.into(),
-        RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
-        _ => CliError::new(error, None),
+        RelayError::Store(ref store) if !store.is_retryable() => {
+            CommandError::new(error, Some(TABLES_ADVICE))
+        }
+        _ => CommandError::new(error, None),
     }
 }
 

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use aftercommit::core::body::json_text;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::json;
 use serde_json::Value;
-
-use crate::error::CliError;
-use crate::json;
 
 pub(crate) struct Sample {
     pub(crate) line: usize,
@@ -16,10 +15,10 @@ pub(crate) struct Sample {
 }
 
 /// The file holds one JSON value, or one on each line. A line may start with a key and a tab, as Kafka's console consumer prints it.
-pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
+pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CommandError> {
     let name = file.display();
-    let bytes =
-        std::fs::read(file).map_err(|error| CliError::Usage(format!("failed to read {name}: {error}")))?;
+    let bytes = std::fs::read(file)
+        .map_err(|error| CommandError::Usage(format!("failed to read {name}: {error}")))?;
     let text = json_text(&bytes);
     let whole = match sample(1, &text) {
         Ok(only) if only.key.is_none() => return Ok(vec![only]),
@@ -33,12 +32,15 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
             let (line, error) =
                 whole.as_ref().filter(|_| index == 0).map_or((number, &error), |whole| (whole.line(), whole));
             let fix = "write one JSON value in the file, or one on each line";
-            CliError::InvalidLine(format!("{name}:{line}: invalid JSON at column {}; {fix}", error.column()))
+            CommandError::InvalidLine(format!(
+                "{name}:{line}: invalid JSON at column {}; {fix}",
+                error.column()
+            ))
         })
     });
     let samples = samples.collect::<Result<Vec<_>, _>>()?;
     if samples.is_empty() {
-        return Err(CliError::Usage(format!("{name} is empty; write a message's JSON body in it")));
+        return Err(CommandError::Usage(format!("{name} is empty; write a message's JSON body in it")));
     }
     Ok(samples)
 }

@@ -7,11 +7,11 @@ use aftercommit::admin::status::Monitor;
 use aftercommit::core::{Signal, backoff, inert};
 #[cfg(feature = "endpoints")]
 use aftercommit::endpoints::Endpoints;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::ServiceArgs;
-use crate::error::CliError;
 use crate::output;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
@@ -30,7 +30,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// Serves the endpoints, if they are requested. That comes first, so that probes succeed while the process waits.
-    pub(crate) async fn start(args: &ServiceArgs) -> Result<Self, CliError> {
+    pub(crate) async fn start(args: &ServiceArgs) -> Result<Self, CommandError> {
         let endpoints = match &args.listen {
             Some(address) => Some(listen(address).await?),
             None => None,
@@ -68,12 +68,14 @@ impl Service {
     pub(crate) async fn retry<T>(
         &self,
         stop: &CancellationToken,
-        start: impl AsyncFn() -> Result<T, CliError>,
-    ) -> Result<Option<T>, CliError> {
+        start: impl AsyncFn() -> Result<T, CommandError>,
+    ) -> Result<Option<T>, CommandError> {
         let (began, mut attempts) = (self.began, 0);
         loop {
             let error = match start().await {
-                Err(error @ CliError::Failed { is_unavailable: true, .. }) if began.elapsed() < self.wait => {
+                Err(error @ CommandError::Failed { is_unavailable: true, .. })
+                    if began.elapsed() < self.wait =>
+                {
                     error
                 }
                 result => return result.inspect(|_| self.startup.set_up()).map(Some),
@@ -109,16 +111,16 @@ impl Service {
 }
 
 #[cfg(feature = "endpoints")]
-async fn listen(address: &str) -> Result<Endpoints, CliError> {
+async fn listen(address: &str) -> Result<Endpoints, CommandError> {
     const ADVICE: &str = "pass --listen a free port on an address of this machine";
     let failed = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::InvalidInput => CliError::Usage(format!(
+        std::io::ErrorKind::InvalidInput => CommandError::Usage(format!(
             "invalid --listen {address:?}; expected HOST:PORT, such as 127.0.0.1:9464"
         )),
-        _ => CliError::failed(format!("failed to listen on {address}: {error}"), ADVICE),
+        _ => CommandError::failed(format!("failed to listen on {address}: {error}"), ADVICE),
     };
     let listener = tokio::net::TcpListener::bind(address).await.map_err(failed)?;
-    let endpoints = Endpoints::install().map_err(|error| CliError::new(error, None))?;
+    let endpoints = Endpoints::install().map_err(|error| CommandError::new(error, None))?;
     output::err(format!(
         "serving /metrics, /healthz and /readyz on http://{}",
         listener.local_addr().map_err(failed)?
@@ -128,8 +130,8 @@ async fn listen(address: &str) -> Result<Endpoints, CliError> {
 }
 
 #[cfg(not(feature = "endpoints"))]
-async fn listen(_: &str) -> Result<Endpoints, CliError> {
-    Err(CliError::NotCompiled(vec!["endpoints"]))
+async fn listen(_: &str) -> Result<Endpoints, CommandError> {
+    Err(CommandError::NotCompiled(vec!["endpoints"]))
 }
 
 /// Has no value, so a [`Service`] never has endpoints.

@@ -4,6 +4,7 @@ use aftercommit::admin::status::{Finding, Kind, Severity};
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::facts::LossKind;
 use aftercommit::core::inert;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -12,13 +13,12 @@ use crate::args::DatabaseArgs;
 use crate::args::status::{StatusArgs, StatusCommand};
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::inbox::error::failed;
 use crate::interrupt::{stoppable, unless_stopped};
 use crate::table::to_the_second;
 use crate::{audit, exit, output};
 
-pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
     let target = args.target();
     let (url, _) = target.connection.resolve()?;
     stoppable("closing the database", async |stop| {
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CliError> {
     .await
 }
 
-async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CliError> {
+async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CommandError> {
     let mut status = admin.status().await.map_err(failed)?;
     if let Some(consumer) = &args.consumer {
         let consumer = &known::stored_name(admin, consumer).await;
@@ -105,7 +105,7 @@ async fn acknowledge(
     consumer: &str,
     as_json: bool,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let consumer =
         &*unless_stopped(stop, "the database", async { Ok(known::stored_name(admin, consumer).await) })
             .await?;
@@ -114,7 +114,7 @@ async fn acknowledge(
     let advice = "fix the cause named above; `aftercommit migrate` creates missing tables";
     let mut losses = reports
         .losses
-        .map_err(|it| CliError::failed(format!("failed to read the losses: {}", it.reason), advice))?;
+        .map_err(|it| CommandError::failed(format!("failed to read the losses: {}", it.reason), advice))?;
     losses.retain(|it| it.consumer == consumer);
     if losses.extract_if(.., |it| it.loss.kind() == LossKind::Difference).count() > 0 {
         output::err("a mirror's difference stays until `aftercommit mirror verify` finds none");
@@ -141,7 +141,7 @@ async fn acknowledge(
     Ok(exit::OK)
 }
 
-async fn forget_relays(admin: &Admin, as_json: bool, stop: &CancellationToken) -> Result<u8, CliError> {
+async fn forget_relays(admin: &Admin, as_json: bool, stop: &CancellationToken) -> Result<u8, CommandError> {
     let recording = audit::record(admin, &Operation::ForgetRelays, false, stop).await?;
     let count = admin.forget_relays(recording).await.map_err(failed)?;
     if as_json {

@@ -23,9 +23,10 @@ mod export {
     }
 }
 
+use aftercommit_diagnostics::command::CommandError;
+
 pub(crate) use self::export::Exporter;
 use crate::args::Command;
-use crate::error::CliError;
 
 /// An environment variable that is set and not empty.
 struct Variable {
@@ -59,13 +60,13 @@ fn endpoint(command: &Command) -> Option<Variable> {
 
 /// Starts the exporter, if the environment requests one.
 #[cfg(feature = "otel")]
-pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CliError> {
+pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CommandError> {
     endpoint(command).as_ref().map(Exporter::start).transpose()
 }
 
 #[cfg(not(feature = "otel"))]
-pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CliError> {
+pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CommandError> {
     endpoint(command).map_or(Ok(None), |Variable { name, .. }| {
-        Err(CliError::Usage(format!("{name} is set, but this build lacks the feature; reinstall or rebuild aftercommit-cli with `--features otel`")))
+        Err(CommandError::Usage(format!("{name} is set, but this build lacks the feature; reinstall or rebuild aftercommit-cli with `--features otel`")))
     })
 }

@@ -1,16 +1,46 @@
-//! The error type of every command.
+//! What the program's commands and engines share: their error type, and their messages to the operator. It is exempt from semver.
 
 use std::error::Error;
+use std::fmt::Display;
 
 use aftercommit::ConnectError;
 use aftercommit::core::{BrokerError, ConfigError, Fault, StoreError};
-use aftercommit_diagnostics::{Advice, UrlError, describe};
 
-pub(crate) const USAGE_ADVICE: &str = "run `aftercommit --help` for usage";
+use crate::{Advice, UrlError, describe};
+
+/// The log target of messages to the operator. The program prints them whatever the log's filter is.
+pub const STATUS: &str = "aftercommit::status";
+
+/// Warns the operator.
+pub fn warn(text: impl Display) {
+    tracing::warn!(target: STATUS, "{text}");
+}
+
+/// Reports progress to the operator.
+pub fn inform(text: impl Display) {
+    tracing::info!(target: STATUS, "{text}");
+}
+
+/// PostgreSQL's SQLSTATE, or SQLite's extended result code.
+#[cfg(feature = "_database")]
+#[must_use]
+pub fn error_code(error: &aftercommit::sql::sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
+    error.as_database_error()?.code()
+}
+
+/// MySQL's error number.
+#[cfg(feature = "mysql")]
+#[must_use]
+pub fn error_number(error: &aftercommit::sql::sqlx::Error) -> Option<u16> {
+    use aftercommit::sql::sqlx::mysql::MySqlDatabaseError;
+    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
+}
+
+pub const USAGE_ADVICE: &str = "run `aftercommit --help` for usage";
 
 /// Why a command did not run to completion.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CliError {
+pub enum CommandError {
     /// An argument or environment variable is invalid.
     #[error("{0}")]
     Usage(String),
@@ -27,8 +57,8 @@ pub(crate) enum CliError {
     Interrupted,
 }
 
-impl CliError {
-    pub(crate) fn failed(message: impl Into<String>, advice: impl Into<String>) -> Self {
+impl CommandError {
+    pub fn failed(message: impl Into<String>, advice: impl Into<String>) -> Self {
         Self::Failed { message: message.into(), advice: advice.into(), is_unavailable: false }
     }
 
@@ -39,17 +69,17 @@ impl CliError {
     }
 
     /// Wraps an error that names the failed operation. `fallback` is the advice if the cause has none of its own.
-    pub(crate) fn new(error: impl Error + 'static, fallback: Option<&'static str>) -> Self {
+    pub fn new(error: impl Error + 'static, fallback: Option<&'static str>) -> Self {
         Self::caused_by(describe(&error), &error, fallback)
     }
 
     /// For `map_err`: prefixes an error with the operation that failed.
-    pub(crate) fn context<E: Error + 'static>(what: impl Into<String>) -> impl FnOnce(E) -> Self {
+    pub fn context<E: Error + 'static>(what: impl Into<String>) -> impl FnOnce(E) -> Self {
         Self::context_or(what, None)
     }
 
     /// Like [`context`](Self::context), with fallback advice.
-    pub(crate) fn context_or<E: Error + 'static>(
+    pub fn context_or<E: Error + 'static>(
         what: impl Into<String>,
         fallback: impl Into<Option<&'static str>>,
     ) -> impl FnOnce(E) -> Self {
@@ -59,7 +89,8 @@ impl CliError {
     }
 
     /// What to do about the error; `None` for an interruption.
-    pub(crate) fn advice(&self) -> Option<String> {
+    #[must_use]
+    pub fn advice(&self) -> Option<String> {
         match self {
             Self::Usage(_) => Some(USAGE_ADVICE.to_owned()),
             Self::InvalidLine(_) => Some("correct that line, then run the command again".to_owned()),
@@ -114,13 +145,13 @@ fn is_refused_login(_: &(dyn Error + 'static)) -> bool {
     false
 }
 
-impl From<ConfigError> for CliError {
+impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
         Self::Usage(error.to_string())
     }
 }
 
-impl From<UrlError> for CliError {
+impl From<UrlError> for CommandError {
     fn from(error: UrlError) -> Self {
         match error {
             UrlError::NotCompiled(feature) => Self::NotCompiled(vec![feature]),

@@ -2,6 +2,8 @@
 //! Applications do not need this crate.
 
 mod advice;
+#[doc(hidden)]
+pub mod command;
 mod database;
 mod text;
 mod urls;

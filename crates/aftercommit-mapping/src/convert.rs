@@ -6,9 +6,9 @@ use super::reader::{Found, Reader};
 use super::schema::{Temporal, Type};
 use super::value::{MAX_QUOTED, Value};
 use super::{encoding, guess};
-use crate::config::parameter::{Encoding, Kind, Parameter};
-use crate::config::source::Part;
 use crate::json;
+use crate::parameter::{Encoding, Kind, Parameter};
+use crate::source::Part;
 
 /// The error is a dead letter's reason.
 pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, String> {

@@ -8,18 +8,21 @@ use std::sync::Arc;
 use aftercommit::Message;
 use aftercommit::core::BoxError;
 use aftercommit::core::body::json_text;
+use aftercommit_diagnostics::command::CommandError;
 use flate2::read::MultiGzDecoder;
 
 use super::schema::{Schema, Schemas};
-use crate::error::CliError;
 
 /// No JSON text or other UTF-8 starts with these.
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
+/// Decodes bodies and keys.
 #[derive(Clone, Debug)]
-pub(crate) struct Decoder {
-    pub(crate) max_decompressed_size: usize,
-    pub(crate) schemas: Schemas,
+pub struct Decoder {
+    /// In bytes.
+    pub max_decompressed_size: usize,
+    /// The Kafka Connect schemas that it has seen.
+    pub schemas: Schemas,
     #[cfg(feature = "avro")]
     registry: Option<aftercommit::avro::Registry>,
 }
@@ -35,7 +38,9 @@ pub(super) struct Decoded<'a> {
 }
 
 impl Decoder {
-    pub(crate) fn new(max_decompressed_size: usize) -> Self {
+    /// A decoder without a Schema Registry.
+    #[must_use]
+    pub fn new(max_decompressed_size: usize) -> Self {
         Self {
             max_decompressed_size,
             schemas: Schemas::default(),
@@ -62,7 +67,12 @@ impl Decoder {
         Ok(Cow::Owned(plain))
     }
 
-    pub(crate) fn body<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+    /// The text of a body.
+    ///
+    /// # Errors
+    ///
+    /// If it is invalid gzip or Avro, or too large.
+    pub fn body<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
         let plain = self.decompress(bytes)?;
         Ok(match (self.with_registry(&plain)?, plain) {
             (Some(json), _) => Cow::Owned(json),
@@ -71,7 +81,12 @@ impl Decoder {
         })
     }
 
-    pub(crate) fn key<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+    /// The text of a key.
+    ///
+    /// # Errors
+    ///
+    /// If it is invalid Avro.
+    pub fn key<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
         Ok(match (self.with_registry(bytes)?, bytes) {
             (Some(json), _) => Cow::Owned(json),
             // A big-endian integer also starts with a zero byte, and its last bytes may be digits.
@@ -83,24 +98,32 @@ impl Decoder {
 
 #[cfg(feature = "avro")]
 impl Decoder {
-    pub(crate) fn set_registry(&mut self, url: &str) -> Result<(), CliError> {
+    /// Makes it read Avro.
+    ///
+    /// # Errors
+    ///
+    /// If the URL is invalid.
+    pub fn set_registry(&mut self, url: &str) -> Result<(), CommandError> {
         self.registry = Some(aftercommit::avro::Registry::new(url)?);
         Ok(())
     }
 
-    pub(crate) const fn has_registry(&self) -> bool {
+    /// Whether it reads Avro.
+    #[must_use]
+    pub const fn has_registry(&self) -> bool {
         self.registry.is_some()
     }
 
     /// Fetches the schemas of these bodies and keys. Cancel safe.
-    pub(crate) async fn load(&self, parts: Vec<&[u8]>) -> Result<(), BoxError> {
+    pub async fn load(&self, parts: Vec<&[u8]>) -> Result<(), BoxError> {
         let Some(registry) = &self.registry else { return Ok(()) };
         let framings = Vec::from_iter(parts.into_iter().filter_map(framing));
         Ok(registry.fetch(&Vec::from_iter(framings.iter().map(|framing| &framing[..]))).await?)
     }
 
     /// The schema of a body or key, if it is Avro.
-    pub(crate) fn writer_schema(&self, part: &[u8]) -> Option<Arc<Schema>> {
+    #[must_use]
+    pub fn writer_schema(&self, part: &[u8]) -> Option<Arc<Schema>> {
         self.schemas.get(&self.registry.as_ref()?.connect_schema(&framing(part)?)?)
     }
 
@@ -122,24 +145,24 @@ pub(super) fn framing(part: &[u8]) -> Option<[u8; 5]> {
 
 #[cfg(not(feature = "avro"))]
 #[expect(
-    clippy::unused_self,
-    clippy::needless_pass_by_ref_mut,
-    reason = "the signatures are those of the feature"
+    missing_docs,
+    clippy::must_use_candidate,
+    reason = "the signatures and docs are those of the feature"
 )]
 impl Decoder {
-    pub(crate) fn set_registry(&mut self, _: &str) -> Result<(), CliError> {
-        Err(CliError::NotCompiled(vec!["avro"]))
+    pub fn set_registry(&mut self, _: &str) -> Result<(), CommandError> {
+        Err(CommandError::NotCompiled(vec!["avro"]))
     }
 
-    pub(crate) const fn has_registry(&self) -> bool {
+    pub const fn has_registry(&self) -> bool {
         false
     }
 
-    pub(crate) async fn load(&self, _: Vec<&[u8]>) -> Result<(), BoxError> {
+    pub async fn load(&self, _: Vec<&[u8]>) -> Result<(), BoxError> {
         Ok(())
     }
 
-    pub(crate) const fn writer_schema(&self, _: &[u8]) -> Option<Arc<Schema>> {
+    pub const fn writer_schema(&self, _: &[u8]) -> Option<Arc<Schema>> {
         None
     }
 
@@ -161,7 +184,8 @@ impl Decoded<'_> {
 }
 
 /// What to do about bytes that are not JSON, if their start shows their format.
-pub(crate) fn advice(bytes: &[u8]) -> &'static str {
+#[must_use]
+pub fn advice(bytes: &[u8]) -> &'static str {
     match bytes {
         [0, _, _, _, _, ..] => {
             "; it starts like Schema Registry framing, so for Avro set `schema_registry` in the config file"
@@ -170,5 +194,22 @@ pub(crate) fn advice(bytes: &[u8]) -> &'static str {
             "; it is an Avro container file, but only Avro with Schema Registry framing is read"
         }
         _ => "",
+    }
+}
+
+#[cfg(all(test, feature = "avro"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schema_id_is_found_with_and_without_gzip() {
+        for (plain, expected) in [(&b"\0\0\0\0\x07data"[..], Some([0, 0, 0, 0, 7])), (b"\0\0", None)] {
+            let mut compressed = Vec::new();
+            flate2::read::GzEncoder::new(plain, flate2::Compression::fast())
+                .read_to_end(&mut compressed)
+                .unwrap();
+            assert_eq!(framing(plain), expected);
+            assert_eq!(framing(&compressed), expected);
+        }
     }
 }

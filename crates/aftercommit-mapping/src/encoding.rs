@@ -8,9 +8,10 @@ use time::format_description::well_known::Rfc3339;
 
 use super::reader::{Found, scaled};
 use super::value::Value;
-use crate::config::parameter::{Encoding, MAX_SCALE};
+use crate::parameter::{Encoding, MAX_SCALE};
 
-pub(crate) const NANOS_PER_DAY: i128 = 86_400 * 1_000_000_000;
+/// A day in nanoseconds.
+pub const NANOS_PER_DAY: i128 = 86_400 * 1_000_000_000;
 
 /// More than a `numeric` with a declared precision holds. Printing takes quadratic time.
 const MAX_DECIMAL_BYTES: usize = 4096;
@@ -50,7 +51,8 @@ pub(super) fn decode(found: &Found<'_>, encoding: Encoding) -> Option<Value> {
 }
 
 /// Parses RFC 3339, also with the offsets `+0100` and `+01` that strftime, Java and PostgreSQL write.
-pub(crate) fn time_with_offset(text: &str) -> Option<OffsetDateTime> {
+#[must_use]
+pub fn time_with_offset(text: &str) -> Option<OffsetDateTime> {
     let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     parse(text).or_else(|| {
         let (time, offset) = text.split_at(text.rfind(['+', '-'])?);
@@ -61,7 +63,8 @@ pub(crate) fn time_with_offset(text: &str) -> Option<OffsetDateTime> {
 }
 
 /// `number` may have a fraction, as Python's `time.time()` has.
-pub(crate) fn nanoseconds(number: &str, unit_digits: u8) -> Option<i128> {
+#[must_use]
+pub fn nanoseconds(number: &str, unit_digits: u8) -> Option<i128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_number =
         whole.ends_with(|last: char| last.is_ascii_digit()) && fraction.bytes().all(|it| it.is_ascii_digit());
@@ -74,7 +77,8 @@ fn timestamp(nanos: i128) -> Option<String> {
 }
 
 /// The digits of a Kafka Connect decimal, from its JSON text.
-pub(crate) fn connect_decimal(json: &str, scale: Option<i32>) -> Option<String> {
+#[must_use]
+pub fn connect_decimal(json: &str, scale: Option<i32>) -> Option<String> {
     decimal(&Found::Json(json.into()), scale)
 }
 

@@ -1,16 +1,17 @@
 //! Whether a value supports the type that `init` has guessed for it.
 
 use super::reader::Found;
-use crate::config::parameter::{Encoding, Kind};
+use crate::parameter::{Encoding, Kind};
 
 /// A day in milliseconds. A larger time of day must be in microseconds.
-pub(crate) const MILLIS_PER_DAY: f64 = 86_400_000.0;
+pub const MILLIS_PER_DAY: f64 = 86_400_000.0;
 
 /// Whether an epoch time shows that it has this unit, of which a second has 10 to the power of `digits`.
 ///
 /// It does between the years 1653 and 2286, except from 1961 to 1978, where every time of the next coarser unit would fall. The last
 /// day of 9999 is a usual mark for "never".
-pub(crate) fn shows_unit(number: f64, digits: u8) -> bool {
+#[must_use]
+pub fn shows_unit(number: f64, digits: u8) -> bool {
     let seconds = number / 10_f64.powi(digits.into());
     (2.6e8..1e10).contains(&seconds.abs()) || (253_402_214_400.0..=253_402_300_800.0).contains(&seconds)
 }

@@ -1,6 +1,6 @@
 //! Finds fields in JSON text without converting them, so that numbers keep every digit.
 
-pub(crate) mod object;
+pub mod object;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,13 +12,18 @@ use self::object::{Object, WHITESPACE};
 
 /// A JSON Pointer (RFC 6901) to a field. It also leads into a string that contains JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pointer {
+pub struct Pointer {
     text: String,
     steps: Vec<String>,
 }
 
 impl Pointer {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses a pointer.
+    ///
+    /// # Errors
+    ///
+    /// If it has no leading `/`, or an invalid escape.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let path = text.strip_prefix('/').ok_or("a JSON pointer starts with /, as in /order/id")?;
         if path.split('~').skip(1).any(|escaped| !escaped.starts_with(['0', '1'])) {
             return Err("in a JSON pointer, write ~ as ~0 and a / within a name as ~1".to_owned());
@@ -48,18 +53,24 @@ impl fmt::Display for Pointer {
 type Lookup<'a> = Result<Option<Cow<'a, str>>, serde_json::Error>;
 
 /// Returns valid JSON text without the whitespace around it.
-pub(crate) fn validate(text: &[u8]) -> Result<&str, serde_json::Error> {
+pub fn validate(text: &[u8]) -> Result<&str, serde_json::Error> {
     serde_json::from_slice(text).map(RawValue::get)
 }
 
 /// Valid JSON text.
-pub(crate) struct Document<'a> {
+#[derive(Debug)]
+pub struct Document<'a> {
     root: &'a str,
     object: Option<Object<'a>>,
 }
 
 impl<'a> Document<'a> {
-    pub(crate) fn parse(text: &'a [u8]) -> Result<Self, serde_json::Error> {
+    /// Validates the text.
+    ///
+    /// # Errors
+    ///
+    /// If it is not JSON.
+    pub fn parse(text: &'a [u8]) -> Result<Self, serde_json::Error> {
         Self::parse_by(text, Object::parse)
     }
 
@@ -80,13 +91,13 @@ impl<'a> Document<'a> {
     }
 
     /// The JSON text of a field; `None` if it is missing or null.
-    pub(crate) fn get(&self, pointer: &Pointer) -> Result<Option<Cow<'a, str>>, String> {
+    pub fn get(&self, pointer: &Pointer) -> Result<Option<Cow<'a, str>>, String> {
         let found = find(self.root, self.object.as_ref(), &pointer.steps);
         found.map_err(|error| format!("{pointer} leads into a string that is not valid JSON: {error}"))
     }
 
     /// A field as text; see [`scalar`].
-    pub(crate) fn text(&self, pointer: &Pointer) -> Result<String, String> {
+    pub fn text(&self, pointer: &Pointer) -> Result<String, String> {
         let found = self.get(pointer)?.ok_or_else(|| format!("the field {pointer} is missing or null"))?;
         scalar(&found).ok_or_else(|| format!("the field {pointer} is not a string, number or boolean"))
     }
@@ -126,7 +137,7 @@ fn find_in_string(content: &str, steps: &[String]) -> Lookup<'static> {
 }
 
 /// Like [`object::text`], as a copy.
-pub(crate) fn scalar(json: &str) -> Option<String> {
+pub fn scalar(json: &str) -> Option<String> {
     object::text(json).map(Cow::into_owned)
 }
 
@@ -136,7 +147,7 @@ mod tests {
     use proptest::sample::{Index, select};
 
     use super::*;
-    use crate::mapping::schema::Schemas;
+    use crate::schema::Schemas;
 
     fn get(text: &str, pointer: &str) -> Result<Option<String>, String> {
         let found = Document::parse(text.as_bytes()).unwrap().get(&Pointer::parse(pointer).unwrap());

@@ -1,15 +1,17 @@
 //! Reads a message as a config file describes: its type, id, key, route and values.
+//!
+//! This crate is part of the `aftercommit` program, and is exempt from semver.
 
 mod convert;
 mod decoder;
 mod encoding;
-pub(crate) mod guess;
+pub mod guess;
+pub mod json;
+pub mod parameter;
 mod reader;
 mod reused_ids;
-pub(crate) mod schema;
-#[cfg(test)]
-#[cfg(feature = "config")]
-mod tests;
+pub mod schema;
+pub mod source;
 mod value;
 
 use std::collections::BTreeSet;
@@ -21,37 +23,40 @@ use aftercommit::core::dead_letter::readable;
 use aftercommit::core::identity::{Field, Resolved};
 use aftercommit::{IdPolicy, IdSource, Message};
 
-pub(crate) use self::decoder::{Decoder, advice};
-pub(crate) use self::encoding::{NANOS_PER_DAY, connect_decimal, nanoseconds, time_with_offset};
+pub use self::decoder::{Decoder, advice};
+pub use self::encoding::{NANOS_PER_DAY, connect_decimal, nanoseconds, time_with_offset};
 use self::reader::Reader;
-pub(crate) use self::reader::scaled;
-pub(crate) use self::reused_ids::ReusedIds;
-pub(crate) use self::value::{MAX_QUOTED, Value};
-use crate::config::parameter::{Kind, Parameter};
-use crate::config::source::{Part, Source};
-use crate::config::statement::Statement;
+pub use self::reader::scaled;
+pub use self::reused_ids::ReusedIds;
+pub use self::value::{MAX_QUOTED, Value};
+use crate::parameter::{Kind, Parameter};
+use crate::source::{Part, Source};
 
 /// The event type of the route for all other messages.
-pub(crate) const ANY_TYPE: &str = "*";
+pub const ANY_TYPE: &str = "*";
 
+/// How a config file reads messages. `S` is what its routes run.
 #[derive(Clone, Debug)]
-pub(crate) struct Mapping {
-    pub(crate) id: Id,
+pub struct Mapping<S> {
+    /// Where the id is.
+    pub id: Id,
     /// `None` for the message's own.
-    pub(crate) event_type: Option<Source>,
+    pub event_type: Option<Source>,
     /// The event type of a message without a body.
-    pub(crate) tombstone: Option<String>,
+    pub tombstone: Option<String>,
     /// The parts of the ordering key; empty for the message's own.
-    pub(crate) key: Vec<Source>,
-    pub(crate) routes: Vec<Route>,
-    pub(crate) decoder: Decoder,
+    pub key: Vec<Source>,
+    /// Each event type has at most one.
+    pub routes: Vec<Route<S>>,
+    /// It precedes every other step.
+    pub decoder: Decoder,
     /// Derived from the other fields on first use.
-    pub(crate) used: OnceLock<Used>,
+    pub used: OnceLock<Used>,
 }
 
 /// What a mapping reads from a message.
 #[derive(Clone, Debug)]
-pub(crate) struct Used {
+pub struct Used {
     /// The names of the objects that pointers lead into.
     parents: Vec<String>,
     /// Whether a key or parameter is the id.
@@ -60,34 +65,42 @@ pub(crate) struct Used {
 
 /// What to do with the messages of some event types.
 #[derive(Clone, Debug)]
-pub(crate) struct Route {
-    pub(crate) event_types: Vec<String>,
-    pub(crate) parameters: Vec<Parameter>,
-    pub(crate) statements: Vec<Statement>,
+pub struct Route<S> {
+    /// They may include [`ANY_TYPE`].
+    pub event_types: Vec<String>,
+    /// The values that the statements bind.
+    pub parameters: Vec<Parameter>,
+    /// Empty if the messages are skipped.
+    pub statements: Vec<S>,
 }
 
+/// Where a message's id is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Id {
+pub enum Id {
     /// One that the library finds.
     Library(IdSource),
+    /// These values together.
     Parts(Vec<Source>),
 }
 
 /// What a message amounts to. Each error is a dead letter's reason.
-pub(crate) struct Mapped {
-    pub(crate) event_type: Option<String>,
+#[derive(Debug)]
+pub struct Mapped {
+    /// `None` if the message has none.
+    pub event_type: Option<String>,
     /// `None` for a position id that only the library needs, because deriving it reads the whole message.
-    pub(crate) id: Result<Option<MessageId>, String>,
-    pub(crate) key: Option<Vec<u8>>,
+    pub id: Result<Option<MessageId>, String>,
+    /// The ordering key; `None` for the message's own.
+    pub key: Option<Vec<u8>>,
     /// The index of its route.
-    pub(crate) route: Result<usize, String>,
+    pub route: Result<usize, String>,
     /// The values of that route's parameters.
-    pub(crate) values: Result<Vec<Value>, String>,
+    pub values: Result<Vec<Value>, String>,
 }
 
-impl Mapping {
+impl<S: Clone + Send + Sync + 'static> Mapping<S> {
     /// The index of an event type's route.
-    pub(crate) fn route(&self, event_type: Option<&str>) -> Result<usize, String> {
+    pub fn route(&self, event_type: Option<&str>) -> Result<usize, String> {
         let find =
             |name: &str| self.routes.iter().position(|route| route.event_types.iter().any(|it| it == name));
         event_type.and_then(find).or_else(|| find(ANY_TYPE)).ok_or_else(|| match (event_type, &self.event_type) {
@@ -103,8 +116,7 @@ impl Mapping {
     }
 
     /// Fails if every tombstone would be dead-lettered for lack of a route or a key.
-    #[cfg(feature = "config")]
-    pub(crate) fn check_tombstone(&self) -> Result<(), String> {
+    pub fn check_tombstone(&self) -> Result<(), String> {
         let route = &self.routes[self.route(self.tombstone.as_deref())?];
         match self.key.iter().find(|source| source.part == Part::Body) {
             Some(source) if !route.statements.is_empty() => Err(format!(
@@ -115,7 +127,7 @@ impl Mapping {
     }
 
     /// Whether a table names this event type.
-    pub(crate) fn names(&self, event_type: Option<&str>) -> bool {
+    pub fn names(&self, event_type: Option<&str>) -> bool {
         let mut names = self.routes.iter().flat_map(|route| &route.event_types);
         names.any(|name| Some(name.as_str()) == event_type && name != ANY_TYPE)
     }
@@ -131,7 +143,8 @@ impl Mapping {
         })
     }
 
-    pub(crate) fn read(&self, message: &Message) -> Mapped {
+    /// Reads everything that the mapping needs from a message.
+    pub fn read(&self, message: &Message) -> Mapped {
         let decoded = self.decoder.lazily(message);
         let mut reader = Reader::new(message, &decoded, &self.used().parents);
         let event_type = self.read_type(&reader, message);
@@ -208,7 +221,7 @@ impl Mapping {
     }
 
     /// The type that a consumer takes from a CloudEvent that has none of its own.
-    pub(crate) fn cloud_event_type(&self, message: &Message) -> Option<String> {
+    pub fn cloud_event_type(&self, message: &Message) -> Option<String> {
         let is_expected = self.id == Id::Library(IdSource::CloudEvents);
         let event = Attributes::from_headers(message)
             .or_else(|| is_expected.then(|| Attributes::from_body(message))?);
@@ -216,7 +229,7 @@ impl Mapping {
     }
 
     /// Whether anything needs this part decoded.
-    pub(crate) fn decodes(&self, part: &Part) -> bool {
+    pub fn decodes(&self, part: &Part) -> bool {
         let id = if let Id::Parts(parts) = &self.id { &parts[..] } else { &[] };
         let parameters = self.routes.iter().flat_map(|route| &route.parameters);
         let parameters = parameters
@@ -230,7 +243,7 @@ impl Mapping {
     }
 
     /// The ids of the releases in which `"type"` in `id` was the message's own type even if `type` named a field.
-    pub(crate) fn former_ids(&self) -> Option<IdPolicy> {
+    pub fn former_ids(&self) -> Option<IdPolicy> {
         let (Id::Parts(parts), Part::Body) = (&self.id, &self.event_type.as_ref()?.part) else { return None };
         let field = |source: &Source| match (&source.part, &source.pointer) {
             (Part::Body, Some(pointer)) => Some(Field::Json(pointer.to_string())),

@@ -2,24 +2,29 @@
 
 use super::source::Source;
 
+/// One entry of `params`.
 #[derive(Clone, Debug)]
-pub(crate) struct Parameter {
-    pub(crate) name: String,
-    pub(crate) source: Source,
-    pub(crate) kind: Kind,
-    pub(crate) encoding: Option<Encoding>,
+pub struct Parameter {
+    /// Without the colon.
+    pub name: String,
+    /// Where its value is.
+    pub source: Source,
+    /// What it is bound as.
+    pub kind: Kind,
+    /// `None` if the value is bound as it is written.
+    pub encoding: Option<Encoding>,
     /// Whether a missing or null value is bound as NULL. Otherwise `n - :qty` would silently set the column to NULL.
-    pub(crate) is_optional: bool,
+    pub is_optional: bool,
     /// Whether a time is bound in UTC, not in a MySQL session's time zone; `None` if the file does not decide.
-    #[cfg_attr(not(feature = "mysql"), expect(dead_code))]
-    pub(crate) is_utc: Option<bool>,
+    pub is_utc: Option<bool>,
     /// Whether the type is unconfirmed, so that a value which suggests another is refused.
-    pub(crate) is_guessed: bool,
+    pub is_guessed: bool,
 }
 
 /// What a parameter is bound as. It is always declared, because SQLite would compute with the string `"three"` as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+#[expect(missing_docs, reason = "the variants' names describe them")]
+pub enum Kind {
     Text,
     Integer,
     Decimal,
@@ -30,9 +35,10 @@ pub(crate) enum Kind {
 
 /// How the message represents a value that is not written as the database reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     /// Units since 1970, of which a second has 10 to this power.
     Epoch(u8),
+    /// Days since 1970.
     EpochDays,
     /// A timestamp with an offset, which MySQL does not read in every form.
     Rfc3339,
@@ -40,20 +46,23 @@ pub(crate) enum Encoding {
     TimeOfDay(u8),
     /// Kafka Connect's decimal: the unscaled number as big-endian bytes in base64.
     ConnectDecimal {
+        /// `None` if the message states it.
         scale: Option<i32>,
     },
+    /// Bytes in base64.
     Base64,
 }
 
 impl Encoding {
     /// Whether it represents an instant, to which a time zone applies.
-    pub(crate) const fn is_time(self) -> bool {
+    #[must_use]
+    pub const fn is_time(self) -> bool {
         matches!(self, Self::Epoch(_) | Self::Rfc3339)
     }
 }
 
 /// The types by their key in the file.
-pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 16] = [
+pub const TYPES: [(&str, Kind, Option<Encoding>); 16] = [
     ("text", Kind::Text, None),
     ("integer", Kind::Integer, None),
     ("decimal", Kind::Decimal, None),
@@ -73,4 +82,4 @@ pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 16] = [
 ];
 
 /// The limit of PostgreSQL's `numeric`.
-pub(crate) const MAX_SCALE: i32 = 1000;
+pub const MAX_SCALE: i32 = 1000;

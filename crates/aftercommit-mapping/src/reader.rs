@@ -9,8 +9,8 @@ use aftercommit::core::{HeaderValue, MessageId};
 
 use super::decoder::{Decoded, advice};
 use super::schema::Schema;
-use crate::config::source::{Part, Source};
 use crate::json::{Document, Pointer, scalar};
+use crate::source::{Part, Source};
 
 pub(super) struct Reader<'a> {
     message: &'a Message,
@@ -212,7 +212,8 @@ fn header_text(value: &HeaderValue) -> Option<String> {
 }
 
 /// Divides an integer by 10 to the power of `scale`.
-pub(crate) fn scaled(integer: &str, scale: i32) -> String {
+#[must_use]
+pub fn scaled(integer: &str, scale: i32) -> String {
     let places = scale.unsigned_abs() as usize;
     if scale <= 0 {
         return format!("{integer}{}", "0".repeat(places));

@@ -5,8 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Mutex, PoisonError};
 
 use aftercommit::core::{MessageId, inert};
-
-use crate::output;
+use aftercommit_diagnostics::command;
 
 /// How many ids are remembered at least, and half as many as at most.
 const WINDOW: usize = 28_000;
@@ -15,13 +14,13 @@ const WINDOW: usize = 28_000;
 const MAX_WARNINGS: u64 = 10;
 
 /// The recent ids of this process. A digest in the inbox would cover all, but cost every message a write.
-#[derive(Default)]
-pub(crate) struct ReusedIds {
+#[derive(Debug, Default)]
+pub struct ReusedIds {
     hasher: RandomState,
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct State {
     /// By the id's hash, that of its first message, or `None` once it is reported.
     newer: HashMap<u64, Option<u64>>,
@@ -31,13 +30,13 @@ struct State {
 
 impl ReusedIds {
     /// Warns and returns `true` the first time that an id has another type or body.
-    pub(crate) fn check(&self, id: &MessageId, event_type: Option<&str>, body: Option<&[u8]>) -> bool {
+    pub fn check(&self, id: &MessageId, event_type: Option<&str>, body: Option<&[u8]>) -> bool {
         let Some(count) = self.record(self.hasher.hash_one(id), self.hasher.hash_one((event_type, body)))
         else {
             return false;
         };
         if count <= MAX_WARNINGS || count.is_power_of_two() {
-            output::warn(format!(
+            command::warn(format!(
                 "warning: different messages have the id {}, and only one of them is applied; unless they are resends, choose \
                  an id that differs between any two messages (such ids so far: {count})",
                 inert(id)

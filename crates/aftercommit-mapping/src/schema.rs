@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use serde_json::Value;
 
-use crate::config::parameter::MAX_SCALE;
 use crate::json::object::{Object, WHITESPACE};
+use crate::parameter::MAX_SCALE;
 
 /// The schemas of several hundred tables.
 const MAX_CACHED_BYTES: usize = 4 << 20;
@@ -17,7 +17,8 @@ const MAX_STATED_SCALE: i32 = 2047;
 
 /// How a value is represented. A second has 10 to the power of a time's `u8` units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Type {
+#[expect(missing_docs, reason = "the variants' names describe them")]
+pub enum Type {
     /// Not specified.
     Any,
     /// An unrecognised logical type that is not a string.
@@ -55,8 +56,10 @@ pub(crate) enum Type {
     Struct,
 }
 
+/// What an ISO 8601 text represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Temporal {
+#[expect(missing_docs, reason = "the variants' names describe them")]
+pub enum Temporal {
     Date,
     Time,
     ZonedTime,
@@ -65,16 +68,19 @@ pub(crate) enum Temporal {
     Interval,
 }
 
+/// A Kafka Connect schema.
 #[derive(Debug)]
-pub(crate) struct Schema {
-    pub(crate) value_type: Type,
+pub struct Schema {
+    /// How its values are represented.
+    pub value_type: Type,
     /// That of its logical type or struct; empty if it has none.
-    pub(crate) name: String,
+    pub name: String,
     /// The default of an optional value, which converters write in place of null unless configured otherwise.
-    pub(crate) null_default: Option<Value>,
-    pub(crate) fields: BTreeMap<String, Arc<Self>>,
+    pub null_default: Option<Value>,
+    /// Those of a struct.
+    pub fields: BTreeMap<String, Arc<Self>>,
     /// That of an array's items or a map's values.
-    pub(crate) items: Option<Arc<Self>>,
+    pub items: Option<Arc<Self>>,
 }
 
 impl Schema {
@@ -111,7 +117,7 @@ impl Schema {
 }
 
 /// The names in lower case are Avro's.
-pub(crate) fn logical_type(name: &str, json: &Value) -> Option<Type> {
+pub fn logical_type(name: &str, json: &Value) -> Option<Type> {
     let parameter = |name| crate::json::scalar(&json["parameters"][name].to_string())?.parse::<i32>().ok();
     Some(match name.strip_prefix("io.debezium.").unwrap_or(name) {
         "org.apache.kafka.connect.data.Decimal" | "decimal" => {
@@ -161,7 +167,7 @@ pub(crate) fn logical_type(name: &str, json: &Value) -> Option<Type> {
 
 /// Parsed schemas by their text. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Schemas(Arc<RwLock<Cache>>);
+pub struct Schemas(Arc<RwLock<Cache>>);
 
 #[derive(Debug, Default)]
 struct Cache {
@@ -171,7 +177,7 @@ struct Cache {
 
 impl Schemas {
     /// Like [`Object::parse_with`]. The schema before a `payload` is most of the text, so a known one is only compared.
-    pub(crate) fn parse<'a>(
+    pub fn parse<'a>(
         &self,
         json: &'a str,
         parents: &[impl AsRef<str>],
@@ -210,7 +216,7 @@ impl Schemas {
     }
 
     /// `None` unless the text is a JSON object.
-    pub(crate) fn get(&self, text: &str) -> Option<Arc<Schema>> {
+    pub fn get(&self, text: &str) -> Option<Arc<Schema>> {
         if !text.starts_with('{') {
             return None;
         }

@@ -4,18 +4,23 @@ use std::fmt;
 
 use crate::json::Pointer;
 
-pub(crate) const NOTATION: &str = "a JSON pointer such as \"/order/id\", \"header:NAME\", \"key\", \"key:/POINTER\", \
+/// The notation, for errors.
+pub const NOTATION: &str = "a JSON pointer such as \"/order/id\", \"header:NAME\", \"key\", \"key:/POINTER\", \
     \"routing_key\", \"topic\"";
 
+/// A part of a message, or a field in one. Databases store its `Debug` text, which must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
-    pub(crate) part: Part,
+pub struct Source {
+    /// The part that has the value.
+    pub part: Part,
     /// The field, if the part is JSON.
-    pub(crate) pointer: Option<Pointer>,
+    pub pointer: Option<Pointer>,
 }
 
+/// A part of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+#[expect(missing_docs, reason = "the variants' names describe them")]
+pub enum Part {
     Body,
     Header(String),
     Key,
@@ -26,7 +31,12 @@ pub(crate) enum Part {
 }
 
 impl Source {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses the notation.
+    ///
+    /// # Errors
+    ///
+    /// If the text names no part, or has an invalid pointer.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let (name, pointer) = match text.find(":/") {
             _ if text.starts_with('/') => ("body", Some(text)),
             Some(colon) => (&text[..colon], Some(&text[colon + 1..])),
@@ -46,7 +56,8 @@ impl Source {
     }
 
     /// Whether it is all of `part`.
-    pub(crate) fn is_whole(&self, part: &Part) -> bool {
+    #[must_use]
+    pub fn is_whole(&self, part: &Part) -> bool {
         self.part == *part && self.pointer.is_none()
     }
 }

@@ -3,11 +3,12 @@
 use std::fmt;
 
 /// How much of a value an error quotes.
-pub(crate) const MAX_QUOTED: usize = 60;
+pub const MAX_QUOTED: usize = 60;
 
 /// A value to bind. NULL has a type too, because a prepared statement keeps the types of its first call.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Value {
+#[expect(missing_docs, reason = "the variants' names describe them")]
+pub enum Value {
     /// Also a decimal or JSON, as the producer wrote it.
     Text(Option<String>),
     Integer(Option<i64>),

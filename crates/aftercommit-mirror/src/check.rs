@@ -3,17 +3,14 @@
 use aftercommit::Subscription;
 use aftercommit::core::{StoreError, inert};
 use aftercommit::inbox::Session as _;
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::CommandError;
 
 use super::error::MirrorError;
 use super::event::Event;
 use super::records::Scope;
-
 use super::table::Table;
-use super::translate::Translator;
 use super::{Mirror, MirrorStore};
-use crate::database::{Database, with_store};
-use crate::error::CliError;
-use crate::output;
 
 pub(super) async fn describe<S: MirrorStore>(
     db: &mut S::Connection,
@@ -30,22 +27,22 @@ pub(super) async fn describe<S: MirrorStore>(
 }
 
 /// Fails if the table cannot be mirrored.
-pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<Table, CliError> {
+pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<Table, CommandError> {
     let what = format!("cannot mirror {}", mirror.table);
-    let failed = |error: StoreError| CliError::context(&what)(error);
+    let failed = |error: StoreError| CommandError::context(&what)(error);
     let mut session = store.open().await.map_err(failed)?;
     session.begin().await.map_err(failed)?;
     let checked = async {
         let table = describe::<S>(session.connection(), mirror).await?;
         let dependencies = S::dependencies(session.connection(), &table).await?;
         if let Some(trigger) = dependencies.trigger {
-            output::warn(format!(
+            command::warn(format!(
                 "warning: {} differs from its original if the trigger {trigger} changes its rows; if so, drop the trigger",
                 table.quoted
             ));
         }
         if dependencies.has_deferrable_key {
-            output::warn(format!(
+            command::warn(format!(
                 "warning: the primary key of {} is deferrable; if the original's is too, an update of several keys loses rows, so \
                  run `aftercommit mirror check`",
                 table.quoted
@@ -66,31 +63,21 @@ pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<
         let fault = if let MirrorError::Database(error) = &error { store.classify(error) } else { None };
         match fault {
             Some(fault) => failed(StoreError::new(fault, error.to_string())),
-            None => CliError::Usage(format!("{what}: {error}")),
+            None => CommandError::Usage(format!("{what}: {error}")),
         }
     })
 }
 
 /// Finds a mirror's records, and fails if they cannot be used.
-pub(crate) async fn scope<S: MirrorStore>(store: &S, subscription: &Subscription) -> Result<Scope, CliError> {
+pub(crate) async fn scope<S: MirrorStore>(
+    store: &S,
+    subscription: &Subscription,
+) -> Result<Scope, CommandError> {
     const FAILED: &str = "cannot use the table inbox_mirror";
     const ADVICE: &str =
         "run `aftercommit migrate`, and grant SELECT, INSERT, UPDATE and DELETE on that table";
-    let table = store.records_table().await.map_err(CliError::context_or(FAILED, ADVICE))?;
+    let table = store.records_table().await.map_err(CommandError::context_or(FAILED, ADVICE))?;
     Ok(Scope { table, consumer: subscription.consumer.clone(), source: subscription.source.clone() })
-}
-
-/// Returns warnings of what would stop a mirror of these events, or make it differ from its original.
-pub(crate) async fn review(
-    database: &Database,
-    mirror: &Mirror,
-    events: &[Event],
-) -> Result<Vec<String>, CliError> {
-    let table = with_store!(database, |store| check(store, mirror).await)?;
-    let translator = Translator { mirror, table: &table };
-    let refusal = events.iter().filter(|it| !it.after.is_empty()).find_map(|it| translator.action(it).err());
-    let converter = events.iter().find_map(|event| converter_warning(mirror, event));
-    Ok(refusal.map(|error| inert(error).to_string()).into_iter().chain(converter).collect())
 }
 
 /// Warns of what the connector's converter may have lost, which no event shows.

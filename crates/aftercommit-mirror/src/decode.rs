@@ -9,6 +9,10 @@ mod temporal;
 mod tests;
 
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_mapping::json::object::{Object, items, text};
+use aftercommit_mapping::parameter::MAX_SCALE;
+use aftercommit_mapping::schema::{Schema, Type};
+use aftercommit_mapping::{connect_decimal, scaled};
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 
@@ -17,10 +21,6 @@ use super::Mirror;
 use super::datum::Datum;
 use super::event::Field;
 use super::table::{Column, Kind};
-use crate::config::parameter::MAX_SCALE;
-use crate::json::object::{Object, items, text};
-use crate::mapping::schema::{Schema, Type};
-use crate::mapping::{connect_decimal, scaled};
 
 /// More than the 6 dimensions of PostgreSQL's arrays.
 const MAX_DEPTH: usize = 32;
@@ -55,8 +55,10 @@ pub(crate) fn column_type(field: &Field, database: DatabaseKind) -> String {
         (infer::by_shape(&field.json), first.map(infer::by_shape))
     };
     match (whole, database) {
-        (Type::Array, DatabaseKind::Postgres) => format!("{}[]", item.unwrap_or(Type::Text).sql(database)),
-        _ => whole.sql(database),
+        (Type::Array, DatabaseKind::Postgres) => {
+            format!("{}[]", sql_type(item.unwrap_or(Type::Text), database))
+        }
+        _ => sql_type(whole, database),
     }
 }
 

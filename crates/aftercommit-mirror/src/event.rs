@@ -9,13 +9,12 @@ use std::sync::Arc;
 use aftercommit::Message;
 use aftercommit::core::HeaderValue;
 use aftercommit::core::dead_letter::readable;
+use aftercommit_mapping::json::object;
+use aftercommit_mapping::json::object::Object;
+use aftercommit_mapping::schema::Schema;
+use aftercommit_mapping::{Decoder, MAX_QUOTED, advice, json};
 use serde_json::Value;
 use smol_str::SmolStr;
-
-use crate::json;
-use crate::json::object::{self, Object};
-use crate::mapping::schema::Schema;
-use crate::mapping::{Decoder, MAX_QUOTED, advice};
 
 const ENVELOPE: [&str; 9] =
     ["before", "after", "source", "op", "ts_ms", "ts_us", "ts_ns", "transaction", "message"];
@@ -54,7 +53,7 @@ pub(super) enum Cause {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Event {
+pub struct Event {
     pub(crate) operation: Operation,
     pub(super) cause: Cause,
     /// The kind of connector, such as `postgresql`.
@@ -118,17 +117,17 @@ impl<'a> Payload<'a> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Parser {
+pub struct Parser {
     decoder: Decoder,
 }
 
 impl Parser {
-    pub(crate) const fn new(decoder: Decoder) -> Self {
+    pub const fn new(decoder: Decoder) -> Self {
         Self { decoder }
     }
 
     /// The error is a dead letter's reason.
-    pub(crate) fn parse(&self, message: &Message) -> Result<Event, String> {
+    pub fn parse(&self, message: &Message) -> Result<Event, String> {
         let (key, key_name) = match self.key(message.key.as_deref().unwrap_or_default()) {
             Ok((fields, name)) => (Ok(fields), name),
             Err(reason) => (Err(reason), None),

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::{BoxError, Origin};
 use aftercommit::{BatchHandler, Consumer, Converter, Failure, FailureClass, Handled, IdPolicy, Message};
+use aftercommit_diagnostics::command;
+use aftercommit_mapping::Decoder;
 use async_trait::async_trait;
 
 use super::check::converter_warning;
@@ -15,8 +17,6 @@ use super::records::Scope;
 use super::state::{PARTITION, State, digest};
 use super::writer::{Received, Writer};
 use super::{Mirror, MirrorStore};
-use crate::mapping::Decoder;
-use crate::output;
 
 /// The prefix of an id that is derived from the content of a message.
 const DIGEST_ID: &str = "mirror-digest:";
@@ -104,7 +104,8 @@ impl<S: MirrorStore> MirrorHandler<S> {
         let consumer = Consumer::batch(self.store.clone(), self)
             .ids(if layout == Layout::Queue { own_or_digest } else { IdPolicy::position() })
             .key_from(move |message| Some(layout.partition(&message.origin)))
-            .key_version("mirror");
+            .key_version("mirror")
+            .refuse_rebuild("it is a mirror, which only a new snapshot of its original rebuilds");
         // A converter costs a copy of each message.
         if schemas.0.has_registry() { consumer.converter(schemas) } else { consumer }
     }
@@ -141,7 +142,7 @@ impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
             && let Some(warning) = converter_warning(&self.mirror, &event)
         {
             self.has_warned.store(true, Ordering::Relaxed);
-            output::warn(format!("warning: {warning}"));
+            command::warn(format!("warning: {warning}"));
         }
         Ok(())
     }

@@ -108,8 +108,8 @@ mod tests {
 
     use super::Cause::{Modification, Other, Snapshot, SnapshotStart};
     use super::*;
-    use crate::mapping::Decoder;
-    use crate::mirror::event::Parser;
+    use crate::event::Parser;
+    use aftercommit_mapping::Decoder;
 
     fn log(partitions: &[std::ops::Range<u128>]) -> Retained {
         let partitions = partitions.iter().map(|offsets| Partition::new("p", offsets.clone(), None));

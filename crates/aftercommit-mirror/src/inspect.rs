@@ -4,18 +4,17 @@ mod connector;
 mod copy;
 mod mysql;
 mod postgres;
-pub(super) mod setup;
+pub mod setup;
 
 use aftercommit::core::Finding;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
 
-pub(super) use self::connector::Connector;
-use super::pair::{Databases, Pair, READ_ADVICE, reader};
+pub use self::connector::Connector;
+use super::pair::{Databases, Pair, READ_ADVICE};
 use super::table::Column;
 use super::target::reader::Reader;
-use crate::doctor::report::{Area, Report};
-use crate::error::CliError;
 
 /// The rows that are searched for values that Debezium changes.
 const SAMPLE_ROWS: usize = 10_000;
@@ -44,30 +43,57 @@ struct Inspection<'a> {
     connector: Option<&'a Connector>,
 }
 
-pub(super) async fn run(
-    databases: &Databases,
-    pair: &Pair<'_>,
-    connector: Option<&Connector>,
-    report: &mut Report,
-) -> Result<(), CliError> {
-    let inspection = Inspection { reader: &*reader(&databases.original), pair, connector };
-    let findings = match pair.original.table.database {
-        DatabaseKind::Postgres => postgres::findings(&inspection).await,
-        _ => mysql::findings(&inspection).await,
-    };
-    report.add(
-        Area::Original,
-        pair.key_mismatch().map(|(what, fix)| Finding::refuse(inspection.place(), what, fix)),
-    );
-    report.add(Area::Original, findings.map_err(failed)?);
-    report.add(Area::Copy, copy::findings(&databases.copy, pair).await?);
-    report
-        .add(Area::Connector, connector.map_or_else(|| vec![connector::unchecked()], |it| it.findings(pair)));
-    Ok(())
+/// The findings about one mirror, by where they are fixed.
+#[derive(Debug)]
+pub struct Findings {
+    /// The original's table. Those of the first mirror include its server.
+    pub original: Vec<Finding>,
+    /// The copy's table.
+    pub copy: Vec<Finding>,
+    /// The connector's settings.
+    pub connector: Vec<Finding>,
 }
 
-fn failed(error: sqlx::Error) -> CliError {
-    CliError::context_or("failed to inspect the original", READ_ADVICE)(error)
+/// Inspects the definition of each original and copy, and the connector's settings.
+///
+/// # Errors
+///
+/// If a database cannot be read.
+///
+/// # Cancel safety
+///
+/// Cancel safe: it only reads.
+pub async fn inspect(
+    databases: &Databases,
+    pairs: &[Pair<'_>],
+    connector: Option<&Connector>,
+) -> Result<Vec<Findings>, CommandError> {
+    let reader = databases.original.database.reader();
+    let is_postgres = databases.original.kind == DatabaseKind::Postgres;
+    let mut all = Vec::new();
+    for pair in pairs {
+        let inspection = Inspection { reader: &*reader, pair, connector };
+        let mismatch = pair.key_mismatch().map(|(what, fix)| Finding::refuse(inspection.place(), what, fix));
+        let mut original = Vec::from_iter(mismatch);
+        if all.is_empty() {
+            let rules: &[Rule] = if is_postgres { &postgres::SERVER } else { &mysql::SERVER };
+            original.extend(inspection.apply("the original's server", rules, &[]).await.map_err(failed)?);
+        }
+        let table = if is_postgres {
+            postgres::findings(&inspection).await
+        } else {
+            mysql::findings(&inspection).await
+        };
+        original.extend(table.map_err(failed)?);
+        let copy = copy::findings(&databases.copy, pair).await?;
+        let connector = connector.map_or_else(|| vec![connector::unchecked()], |it| it.findings(pair));
+        all.push(Findings { original, copy, connector });
+    }
+    Ok(all)
+}
+
+fn failed(error: sqlx::Error) -> CommandError {
+    CommandError::context_or("failed to inspect the original", READ_ADVICE)(error)
 }
 
 fn column_place(pair: &Pair<'_>, column: &Column) -> String {

@@ -1,24 +1,29 @@
 //! Keeps a table equal to the original from which Debezium captures changes.
 //!
-//! A message is parsed as an [`event`]. Each field is [decoded](decode) and [encoded](encode) for its column, which gives the
-//! [`change`] of one row. The [`writer`] applies the changes to the [`target`] in log order, and keeps its [`state`] in the same
+//! A message is parsed as an `event`. Each field is decoded and encoded for its column, which gives the `change` of one row.
+//! The `writer` applies the changes to the `target` in log order, and keeps its `state` in the same
 //! transaction. A connector resends everything from some point on, so its resends are applied like any other event.
 //!
-//! Events do not show every cause of a difference. So two [commands](command) read the original: one [inspects](inspect) its
-//! definition, and the other [compares](verify) its rows with the copy's.
+//! Events do not show every cause of a difference. So two commands read the original: one inspects its definition, and the other
+//! compares its rows with the copy's.
+//!
+//! This crate is part of the `aftercommit` program, and is exempt from semver.
+#![cfg_attr(not(feature = "_database"), allow(unused, reason = "without a database, events are only parsed"))]
 
 #[cfg(feature = "_database")]
 mod change;
 #[cfg(feature = "_database")]
 mod check;
 #[cfg(feature = "_database")]
-pub(crate) mod command;
+mod database;
 mod datum;
 mod decode;
+#[cfg(feature = "_database")]
+mod dry_run;
 mod encode;
 #[cfg(feature = "_database")]
 mod error;
-pub(crate) mod event;
+mod event;
 #[cfg(feature = "_database")]
 mod handler;
 #[cfg(feature = "_database")]
@@ -33,7 +38,7 @@ mod original;
 mod pair;
 #[cfg(feature = "_database")]
 mod records;
-pub(crate) mod schema;
+mod schema;
 #[cfg(test)]
 #[cfg(feature = "_database")]
 mod simulation;
@@ -41,7 +46,7 @@ mod simulation;
 mod state;
 #[cfg(feature = "_database")]
 mod statements;
-pub(crate) mod table;
+mod table;
 #[cfg(feature = "_database")]
 mod target;
 #[cfg(test)]
@@ -56,15 +61,16 @@ mod writer;
 
 use std::collections::BTreeMap;
 
+pub use self::event::{Event, Parser};
 use self::schema::Type;
+pub use self::schema::parse_type;
 #[cfg(feature = "_database")]
-pub(crate) use self::{
-    check::{check, review, scope},
-    error::MirrorError,
-    handler::MirrorHandler,
-    maintenance::Maintenance,
-    state::State,
-    writer::{Received, Writer},
+pub use self::{
+    database::{Background, Database, MirrorDatabase},
+    dry_run::Step,
+    inspect::{Connector, Findings, inspect, setup},
+    pair::{Databases, Original, Pair},
+    verify::{Outcome, verify},
 };
 
 /// A database that can hold a mirror.
@@ -74,29 +80,32 @@ pub(crate) trait MirrorStore: target::Target + records::Records {}
 #[cfg(feature = "_database")]
 impl<S: target::Target + records::Records> MirrorStore for S {}
 
+/// How much of a value a preview or report shows, in bytes.
+const MAX_SHOWN: usize = 100;
+
 /// The default of Debezium's `unavailable.value.placeholder`.
 pub(crate) const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 /// What the config file says about one mirrored source.
 #[derive(Clone, Debug)]
-pub(crate) struct Mirror {
-    pub(crate) table: String,
-    pub(crate) exclude: Vec<String>,
+pub struct Mirror {
+    pub table: String,
+    pub exclude: Vec<String>,
     /// Column names by field.
-    pub(crate) rename: BTreeMap<String, String>,
+    pub rename: BTreeMap<String, String>,
     /// By field, for events without a schema.
-    pub(crate) types: BTreeMap<String, Type>,
-    pub(crate) placeholder: String,
+    pub types: BTreeMap<String, Type>,
+    pub placeholder: String,
     /// Whether events may come from several tables, such as shards.
-    pub(crate) merges: bool,
+    pub merges: bool,
     /// The tables whose events are skipped, each by one of its [names](event::Event::table_names).
-    pub(crate) exclude_tables: Vec<String>,
+    pub exclude_tables: Vec<String>,
     /// Whether the copy's primary key identifies the original's rows, although their messages have no key.
-    pub(crate) allows_keyless: bool,
+    pub allows_keyless: bool,
 }
 
 impl Mirror {
-    pub(crate) fn new(table: String) -> Self {
+    pub fn new(table: String) -> Self {
         let placeholder = DEFAULT_PLACEHOLDER.to_owned();
         Self {
             table,
@@ -120,7 +129,7 @@ impl Mirror {
     }
 
     /// The name of a field's column; `None` if the field is excluded.
-    pub(crate) fn column_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
+    pub fn column_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
         let is_included = self.exclude.iter().all(|excluded| excluded != field);
         is_included.then(|| self.rename.get(field).map_or(field, String::as_str))
     }

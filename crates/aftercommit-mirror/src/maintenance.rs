@@ -8,7 +8,10 @@ use aftercommit::core::{BoxError, Broker, Fault, Signal, StoreError, inert};
 use aftercommit::inbox::Session as _;
 use aftercommit::inbox::control::ConsumerControl;
 use aftercommit::{Health, Subscription};
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
+use async_trait::async_trait;
 use metrics::gauge;
 use time::OffsetDateTime;
 use tokio::time::error::Elapsed;
@@ -19,9 +22,7 @@ use super::history::{Retained, STARTED_LATE};
 use super::records::{MAX_RECORDS, Scope};
 use super::state::{KEY_CHANGE, OVERFLOW, PARTITION, Partition, State, parse};
 use super::writer::Writer;
-use super::{Mirror, MirrorStore};
-use crate::error::CliError;
-use crate::output;
+use super::{Background, Mirror, MirrorStore};
 
 const DEFERRED_ROWS: &str = "aftercommit_mirror_deferred_rows";
 
@@ -70,43 +71,21 @@ enum Attempt {
 pub(crate) struct Maintenance<S> {
     store: S,
     mirror: Mirror,
-    pub(crate) scope: Scope,
-    pub(crate) signal: Signal,
+    scope: Scope,
+    signal: Signal,
 }
 
-impl<S: MirrorStore> Maintenance<S> {
-    pub(crate) fn new(store: S, mirror: Mirror, scope: Scope) -> Self {
-        let signal = Signal::up("mirror");
-        Self { store, mirror, scope, signal }
+#[async_trait(?Send)]
+impl<S: MirrorStore> Background for Maintenance<S> {
+    fn source(&self) -> &str {
+        &self.scope.source
     }
 
-    /// Reads what the source retains, and reports a gap if the mirror is new and cannot read its first events.
-    pub(crate) async fn check_start(
-        &self,
-        broker: &dyn Broker,
-        subscription: &Subscription,
-    ) -> Result<Retained, CliError> {
-        let records = self.store.page(&self.scope, PARTITION, "", 1).await;
-        let is_new = records.map_err(CliError::context("failed to read inbox_mirror"))?.is_empty();
-        let retained = match broker.history(subscription).await {
-            Ok(history) => Retained::of(&history),
-            // Only a first start can show that gap, so only it waits for the answer.
-            Err(error) if is_new && error.is_retryable() => {
-                return Err(CliError::context("failed to read the source's history")(error));
-            }
-            Err(error) => {
-                tracing::warn!(error = %inert(describe(&error)), "failed to read the source's history, so a gap in it may go unreported");
-                Retained::default()
-            }
-        };
-        if is_new && retained.has_gap_at_start() {
-            self.report_gap(STARTED_LATE).await.map_err(CliError::context("failed to record a gap"))?;
-        }
-        Ok(retained)
+    fn signal(&self) -> &Signal {
+        &self.signal
     }
 
-    /// Runs until `stop`, which does not interrupt a transaction.
-    pub(crate) async fn run(&self, consumer: &Health, stop: &CancellationToken) {
+    async fn run(&self, consumer: &Health, stop: &CancellationToken) {
         let mut next_expiry = Instant::now() + EXPIRY_INTERVAL;
         let mut pass = Pass::default();
         while let Some(mut partitions) = stop.run_until_cancelled(self.partitions()).await {
@@ -140,6 +119,38 @@ impl<S: MirrorStore> Maintenance<S> {
             stop.run_until_cancelled(sleep(pause)).await;
         }
     }
+}
+
+impl<S: MirrorStore> Maintenance<S> {
+    pub(crate) fn new(store: S, mirror: Mirror, scope: Scope) -> Self {
+        let signal = Signal::up("mirror");
+        Self { store, mirror, scope, signal }
+    }
+
+    /// Reads what the source retains, and reports a gap if the mirror is new and cannot read its first events.
+    pub(crate) async fn check_start(
+        &self,
+        broker: &dyn Broker,
+        subscription: &Subscription,
+    ) -> Result<Retained, CommandError> {
+        let records = self.store.page(&self.scope, PARTITION, "", 1).await;
+        let is_new = records.map_err(CommandError::context("failed to read inbox_mirror"))?.is_empty();
+        let retained = match broker.history(subscription).await {
+            Ok(history) => Retained::of(&history),
+            // Only a first start can show that gap, so only it waits for the answer.
+            Err(error) if is_new && error.is_retryable() => {
+                return Err(CommandError::context("failed to read the source's history")(error));
+            }
+            Err(error) => {
+                tracing::warn!(error = %inert(describe(&error)), "failed to read the source's history, so a gap in it may go unreported");
+                Retained::default()
+            }
+        };
+        if is_new && retained.has_gap_at_start() {
+            self.report_gap(STARTED_LATE).await.map_err(CommandError::context("failed to record a gap"))?;
+        }
+        Ok(retained)
+    }
 
     /// Moves the gaps that were committed with their events to the status.
     async fn report_gaps(&self, partitions: &[(String, Partition)]) -> Result<(), BoxError> {
@@ -169,7 +180,7 @@ impl<S: MirrorStore> Maintenance<S> {
             }
         }
         let table = &self.mirror.table;
-        output::warn(format!(
+        command::warn(format!(
             "warning: {table} may differ from its original: {gap}; run `aftercommit mirror verify`"
         ));
         Ok(())
@@ -286,11 +297,11 @@ impl<S: MirrorStore> Maintenance<S> {
         match problem.map(|problem| inert(problem).to_string()) {
             unchanged if unchanged == self.signal.reason() => {}
             Some(problem) => {
-                output::warn(format!("warning: {problem}"));
+                command::warn(format!("warning: {problem}"));
                 self.signal.set_down(problem);
             }
             None => {
-                output::err(format!("no change of {} is overdue any more", self.mirror.table));
+                command::inform(format!("no change of {} is overdue any more", self.mirror.table));
                 self.signal.set_up();
             }
         }

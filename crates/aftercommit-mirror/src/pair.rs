@@ -1,18 +1,18 @@
 //! Finds a mirror's original and its copy, and matches their columns.
 
-use std::sync::Arc;
+use std::fmt;
 
 use aftercommit::Subscription;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
 
 use super::Mirror;
-use super::records::{Record, Records as _};
+use super::records::Scope;
 use super::state::{SOURCE, Source, parse};
 use super::table::{Column, Table, quote};
-use super::target::reader::{Located, Reader};
-use crate::database::{Database, with_store};
-use crate::error::CliError;
+use super::target::reader::Located;
+use crate::Database;
 
 pub(super) const READ_ADVICE: &str = "fix the cause named above; the role needs SELECT on the table, and no row-level security may apply to it";
 
@@ -20,29 +20,37 @@ pub(super) const READ_ADVICE: &str = "fix the cause named above; the role needs 
 const RESTATED: &str = "hstore tstzrange point geometry geography vector halfvec sparsevec linestring polygon multipoint \
                         multilinestring multipolygon geomcollection geometrycollection";
 
-pub(super) struct Pair<'a> {
+/// A mirror's original and its copy.
+pub struct Pair<'a> {
     pub(super) subscription: &'a Subscription,
     pub(super) mirror: &'a Mirror,
     pub(super) original: Located,
     /// `None` if it does not exist.
     pub(super) copy: Option<Located>,
+    /// Where its records are, if they can be read.
+    pub(super) scope: Option<Scope>,
 }
 
-pub(super) struct Databases {
-    pub(super) original: Database,
-    pub(super) copy: Database,
+/// The two databases of a comparison.
+#[derive(Debug)]
+pub struct Databases {
+    /// The one that the connector reads.
+    pub original: Original,
+    /// The one that the mirror writes.
+    pub copy: Database,
 }
 
-pub(super) fn reader(database: &Database) -> Arc<dyn Reader> {
-    with_store!(database, |store| Arc::new(store.clone()))
-}
-
-/// The mirror's records with this prefix. There are none before its first start, or for a role that may not read them.
-pub(super) async fn records(copy: &Database, subscription: &Subscription, prefix: &str) -> Vec<Record> {
-    with_store!(copy, |store| match super::scope(store, subscription).await {
-        Ok(scope) => store.list(&scope, prefix).await.unwrap_or_default(),
-        Err(_) => Vec::new(),
-    })
+/// The original's database.
+#[derive(Debug)]
+pub struct Original {
+    /// It is only read.
+    pub database: Database,
+    /// PostgreSQL or MySQL.
+    pub kind: DatabaseKind,
+    /// Where it is, without credentials.
+    pub name: String,
+    /// The server's host and port.
+    pub address: (String, u16),
 }
 
 /// Whether the two columns' values cannot be compared, although a mirror can copy them.
@@ -52,28 +60,41 @@ pub(super) fn is_restated(original: &Column, copy: &Column) -> bool {
 
 impl<'a> Pair<'a> {
     /// Without `table`, the original is the table that the events have named, or else the one that the source or the copy is named after.
-    pub(super) async fn find(
+    ///
+    /// # Errors
+    ///
+    /// If no such original exists, or a definition cannot be read.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it only reads.
+    pub async fn find(
         databases: &Databases,
         (subscription, mirror): (&'a Subscription, &'a Mirror),
         table: Option<&str>,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, CommandError> {
         let failed = |what| {
-            CliError::context_or::<sqlx::Error>(
+            CommandError::context_or::<sqlx::Error>(
                 format!("failed to read the definition of {what}"),
                 READ_ADVICE,
             )
         };
-        let copy = reader(&databases.copy).locate(&mirror.table).await.map_err(failed("the copy"))?;
-        let source = records(&databases.copy, subscription, SOURCE).await;
+        let copy = databases.copy.reader().locate(&mirror.table).await.map_err(failed("the copy"))?;
+        let scope = databases.copy.0.scope(subscription).await;
+        let source = match &scope {
+            Some(scope) => databases.copy.0.records(scope, SOURCE).await,
+            None => Vec::new(),
+        };
         let recorded = source.iter().find_map(|it| parse::<Source>(it).ok()?).unwrap_or_default().original;
-        let kind = databases.original.backend().facts().kind;
+        let kind = databases.original.kind;
         let names = match (table, &recorded.table) {
             (Some(table), _) => vec![table.to_owned()],
             (None, Some(name)) => vec![last_parts(kind, name)],
             (None, None) => vec![last_parts(kind, &subscription.source), mirror.table.clone()],
         };
         for name in &names {
-            let found = reader(&databases.original).locate(name).await.map_err(failed("the original"))?;
+            let found =
+                databases.original.database.reader().locate(name).await.map_err(failed("the original"))?;
             let Some(original) =
                 found.filter(|it| !copy.as_ref().is_some_and(|copy| is_same_table(it, copy)))
             else {
@@ -82,19 +103,19 @@ impl<'a> Pair<'a> {
             if let Some(database) =
                 recorded.database.filter(|it| *it != original.database && table.is_none() && !mirror.merges)
             {
-                return Err(CliError::Usage(format!(
+                return Err(CommandError::Usage(format!(
                     "the events of {} are from the database {database}, not {}; correct --original, or pass --table to use it anyway",
                     subscription.source, original.database
                 )));
             }
-            return Ok(Self { subscription, mirror, original, copy });
+            return Ok(Self { subscription, mirror, original, copy, scope });
         }
-        Err(CliError::Usage(format!(
+        Err(CommandError::Usage(format!(
             "found no original of {} under the name {} in {}; correct --original or the role's privileges, or pass --table \
              with another table than the copy",
             mirror.table,
             names.join(" or "),
-            databases.original.name()
+            databases.original.name
         )))
     }
 
@@ -135,6 +156,12 @@ impl<'a> Pair<'a> {
             );
             (what, "give the copy the original's primary key, or set `rename` in the config file")
         })
+    }
+}
+
+impl fmt::Debug for Pair<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pair").field("mirror", &self.mirror).finish_non_exhaustive()
     }
 }
 

@@ -1,10 +1,10 @@
 //! The names of types: those in the config's `types`, and those of the columns that hold them.
 
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_mapping::parameter::MAX_SCALE;
+use aftercommit_mapping::schema::Temporal;
 
-use crate::config::parameter::MAX_SCALE;
-use crate::mapping::schema::Temporal;
-pub(crate) use crate::mapping::schema::Type;
+pub(crate) use aftercommit_mapping::schema::Type;
 
 const NAMES: [(&str, Type); 17] = [
     ("text", Type::Text),
@@ -26,60 +26,64 @@ const NAMES: [(&str, Type); 17] = [
     ("interval_micros", Type::Duration(6)),
 ];
 
-impl Type {
-    /// Reads a value of `types`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let scale = text.strip_prefix("connect_decimal(").and_then(|it| it.strip_suffix(')')?.parse().ok());
-        if scale.is_some_and(|scale| (-MAX_SCALE..=MAX_SCALE).contains(&scale)) {
-            return Ok(Self::Decimal(scale));
-        }
-        NAMES.iter().find(|(name, _)| *name == text).map(|(_, named)| *named).ok_or_else(|| {
-            let names = NAMES.map(|(name, _)| name).join(", ");
-            format!("{text:?} is not a type; use {names}, or connect_decimal with the scale, as in connect_decimal(2)")
-        })
+/// Reads a value of `types`.
+///
+/// # Errors
+///
+/// If no type has that name.
+pub fn parse_type(text: &str) -> Result<Type, String> {
+    let scale = text.strip_prefix("connect_decimal(").and_then(|it| it.strip_suffix(')')?.parse().ok());
+    if scale.is_some_and(|scale| (-MAX_SCALE..=MAX_SCALE).contains(&scale)) {
+        return Ok(Type::Decimal(scale));
     }
+    NAMES.iter().find(|(name, _)| *name == text).map(|(_, named)| *named).ok_or_else(|| {
+        let names = NAMES.map(|(name, _)| name).join(", ");
+        format!(
+            "{text:?} is not a type; use {names}, or connect_decimal with the scale, as in connect_decimal(2)"
+        )
+    })
+}
 
-    /// A column type that holds such values.
-    pub(super) fn sql(self, database: DatabaseKind) -> String {
-        let [postgres, mysql, sqlite] = match self {
-            Self::Decimal(Some(scale @ 0..=30)) if database == DatabaseKind::MySql => {
-                return format!("DECIMAL(65,{scale})");
-            }
-            Self::Bits(Some(bits)) if database == DatabaseKind::Postgres => return format!("bit({bits})"),
-            Self::Bits(Some(bits @ ..=64)) if database == DatabaseKind::MySql => {
-                return format!("BIT({bits})");
-            }
-            Self::Boolean => ["boolean", "BOOLEAN", "BOOLEAN"],
-            Self::Integer => ["bigint", "BIGINT", "INTEGER"],
-            Self::Float => ["real", "FLOAT", "REAL"],
-            Self::Double => ["double precision", "DOUBLE", "REAL"],
-            Self::Number | Self::Decimal(_) => ["numeric", "DECIMAL(65,30)", "TEXT"],
-            Self::Uuid => ["uuid", "CHAR(36)", "TEXT"],
-            Self::Base64 | Self::Hex => ["bytea", "LONGBLOB", "BLOB"],
-            Self::Date => ["date", "DATE", "TEXT"],
-            Self::Time(_) => ["time", "TIME(6)", "TEXT"],
-            Self::Timestamp(_) => ["timestamp", "DATETIME(6)", "TEXT"],
-            Self::Instant(_) => ["timestamptz", "DATETIME(6)", "TEXT"],
-            Self::Duration(_) => ["interval", "BIGINT", "INTEGER"],
-            Self::Iso(temporal) | Self::Structured(temporal) => match temporal {
-                Temporal::Date => return Self::Date.sql(database),
-                Temporal::Time => return Self::Time(6).sql(database),
-                Temporal::Timestamp => return Self::Timestamp(6).sql(database),
-                Temporal::Instant => return Self::Instant(6).sql(database),
-                Temporal::ZonedTime => ["timetz", "TEXT", "TEXT"],
-                Temporal::Interval => ["interval", "TEXT", "TEXT"],
-            },
-            Self::Json | Self::Geometry | Self::Vector | Self::Array | Self::Map | Self::Struct => {
-                ["jsonb", "JSON", "TEXT"]
-            }
-            Self::Any | Self::Unknown | Self::String | Self::Text | Self::Bits(_) | Self::SparseVector => {
-                ["text", "LONGTEXT", "TEXT"]
-            }
-        };
-        match database {
-            DatabaseKind::Postgres => postgres.to_owned(),
-            DatabaseKind::MySql => mysql.to_owned(),
-            _ => sqlite.to_owned(),
+/// A column type that holds such values.
+pub(super) fn sql_type(value_type: Type, database: DatabaseKind) -> String {
+    let [postgres, mysql, sqlite] = match value_type {
+        Type::Decimal(Some(scale @ 0..=30)) if database == DatabaseKind::MySql => {
+            return format!("DECIMAL(65,{scale})");
         }
+        Type::Bits(Some(bits)) if database == DatabaseKind::Postgres => return format!("bit({bits})"),
+        Type::Bits(Some(bits @ ..=64)) if database == DatabaseKind::MySql => {
+            return format!("BIT({bits})");
+        }
+        Type::Boolean => ["boolean", "BOOLEAN", "BOOLEAN"],
+        Type::Integer => ["bigint", "BIGINT", "INTEGER"],
+        Type::Float => ["real", "FLOAT", "REAL"],
+        Type::Double => ["double precision", "DOUBLE", "REAL"],
+        Type::Number | Type::Decimal(_) => ["numeric", "DECIMAL(65,30)", "TEXT"],
+        Type::Uuid => ["uuid", "CHAR(36)", "TEXT"],
+        Type::Base64 | Type::Hex => ["bytea", "LONGBLOB", "BLOB"],
+        Type::Date => ["date", "DATE", "TEXT"],
+        Type::Time(_) => ["time", "TIME(6)", "TEXT"],
+        Type::Timestamp(_) => ["timestamp", "DATETIME(6)", "TEXT"],
+        Type::Instant(_) => ["timestamptz", "DATETIME(6)", "TEXT"],
+        Type::Duration(_) => ["interval", "BIGINT", "INTEGER"],
+        Type::Iso(temporal) | Type::Structured(temporal) => match temporal {
+            Temporal::Date => return sql_type(Type::Date, database),
+            Temporal::Time => return sql_type(Type::Time(6), database),
+            Temporal::Timestamp => return sql_type(Type::Timestamp(6), database),
+            Temporal::Instant => return sql_type(Type::Instant(6), database),
+            Temporal::ZonedTime => ["timetz", "TEXT", "TEXT"],
+            Temporal::Interval => ["interval", "TEXT", "TEXT"],
+        },
+        Type::Json | Type::Geometry | Type::Vector | Type::Array | Type::Map | Type::Struct => {
+            ["jsonb", "JSON", "TEXT"]
+        }
+        Type::Any | Type::Unknown | Type::String | Type::Text | Type::Bits(_) | Type::SparseVector => {
+            ["text", "LONGTEXT", "TEXT"]
+        }
+    };
+    match database {
+        DatabaseKind::Postgres => postgres.to_owned(),
+        DatabaseKind::MySql => mysql.to_owned(),
+        _ => sqlite.to_owned(),
     }
 }

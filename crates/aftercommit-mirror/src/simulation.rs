@@ -7,6 +7,7 @@ use std::time::Duration;
 use aftercommit::inbox::Session as _;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::{BatchHandler as _, FailureClass, Subscription};
+use aftercommit_mapping::Decoder;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -14,9 +15,8 @@ use self::original::{KEYS, OTHER_TABLE, Original, Workload};
 use super::maintenance::Pass;
 use super::state::{Deferred, KEY_CHANGE, OVERFLOW, parse};
 use super::{Maintenance, Mirror, MirrorHandler, MirrorStore, scope};
-use crate::mapping::Decoder;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
-use crate::mirror::test_store::on_server;
+use crate::test_store::on_server;
 
 async fn simulate<S: MirrorStore>(
     store: &S,

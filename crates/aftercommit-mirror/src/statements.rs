@@ -2,13 +2,13 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit_diagnostics::describe;
+use aftercommit_mapping::MAX_QUOTED;
 use smol_str::SmolStr;
 
 use super::change::{Cell, Change, Row};
 use super::error::MirrorError;
 use super::table::Table;
 use super::target::{Rows, Savepoint, Target};
-use crate::mapping::MAX_QUOTED;
 
 pub(super) async fn write<S: Target>(
     store: &S,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use aftercommit::core::dead_letter::readable;
+use aftercommit_mapping::{MAX_QUOTED, Value};
 use smol_str::SmolStr;
 
 use super::Mirror;
@@ -13,8 +14,7 @@ use super::error::MirrorError;
 use super::event::{Event, Field, Operation, ROUTING_FIELD};
 use super::state::{KEY_CHANGE, digest};
 use super::table::{Column, Table, quote};
-use crate::mapping::{MAX_QUOTED, Value};
-use crate::table::MAX_CELL;
+use crate::MAX_SHOWN;
 
 /// What an event does to the table.
 pub(super) enum Action {
@@ -40,11 +40,11 @@ impl Action {
             lines.push(format!(
                 "{} ({})",
                 if *deletes { "delete" } else { "write" },
-                readable(&key.join(", "), MAX_CELL)
+                readable(&key.join(", "), MAX_SHOWN)
             ));
             lines.extend(row.iter().flat_map(|row| &row.cells).map(|(column, cell)| match cell {
                 Cell::Value(value) => {
-                    format!("{column} = {}", readable(&Value::Text(value.clone()).to_string(), MAX_CELL))
+                    format!("{column} = {}", readable(&Value::Text(value.clone()).to_string(), MAX_SHOWN))
                 }
                 Cell::Unchanged => format!("{column} is unchanged"),
             }));

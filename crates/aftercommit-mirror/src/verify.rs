@@ -15,14 +15,15 @@ use aftercommit::admin::status::Kind::{MirrorDiffers, Unknown};
 use aftercommit::core::facts::{Loss, LossKind};
 use aftercommit::inbox::control::facts::RecordedLoss;
 use aftercommit::sql::sqlx;
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::CommandError;
 
 use self::columns::Compared;
 use self::recheck::Recheck;
-pub(super) use self::report::Outcome;
-use super::pair::{Databases, Pair, READ_ADVICE, is_restated, reader};
+pub use self::report::Outcome;
+use super::pair::{Databases, Pair, READ_ADVICE, is_restated};
 use super::target::reader::{Reader, Selection};
-use crate::error::CliError;
-use crate::output;
+use crate::Database;
 
 /// Indexes into the arrays that have a value for each table.
 const ORIGINAL: usize = 0;
@@ -45,19 +46,28 @@ struct Tables {
 }
 
 /// Compares the tables, and updates the status. `wait` is how long a row must differ, and `limit` how many are listed.
-pub(super) async fn run(
+///
+/// # Errors
+///
+/// If a table cannot be read, or their primary keys differ.
+///
+/// # Cancel safety
+///
+/// Cancel safe: it only reads, apart from atomic changes of the status.
+pub async fn verify(
     databases: &Databases,
+    admin: &Admin,
     pair: Pair<'_>,
     wait: Duration,
     limit: usize,
-) -> Result<Outcome, CliError> {
+) -> Result<Outcome, CommandError> {
     let Pair { subscription, mirror, .. } = pair;
-    let admin = databases.copy.admin()?;
+    let scope = pair.scope.clone();
     // A loss that is recorded later may concern rows that the scan has passed.
-    let losses = admin.reports().await.map_err(CliError::context("failed to read the status"))?.losses;
+    let losses = admin.reports().await.map_err(CommandError::context("failed to read the status"))?.losses;
     let mut outcome = Outcome::new(&pair, limit);
     let tables = Tables::new(databases, pair, &mut outcome)?;
-    let mut recheck = Recheck::new(&tables, &databases.copy, subscription, wait, outcome);
+    let mut recheck = Recheck::new(&tables, &databases.copy, scope, wait, outcome);
     scan::run(&tables, &mut recheck).await?;
     let mut outcome = recheck.finish().await?;
 
@@ -80,17 +90,19 @@ pub(super) async fn run(
             }
             facts.delete_losses(&superseded).await
         };
-        outcome.status_error =
-            recorded.await.map_err(CliError::context_or("failed to update the status", STATUS_ADVICE)).err();
+        outcome.status_error = recorded
+            .await
+            .map_err(CommandError::context_or("failed to update the status", STATUS_ADVICE))
+            .err();
     }
     if !outcome.is_equal() {
-        outcome.causes = causes(&admin, &outcome.source, subscription.consumer.as_str()).await;
+        outcome.causes = causes(admin, &outcome.source, subscription.consumer.as_str()).await;
     }
     Ok(outcome)
 }
 
-fn read_failed(side: usize) -> impl FnOnce(sqlx::Error) -> CliError {
-    CliError::context_or(["failed to read the original", "failed to read the copy"][side], READ_ADVICE)
+fn read_failed(side: usize) -> impl FnOnce(sqlx::Error) -> CommandError {
+    CommandError::context_or(["failed to read the original", "failed to read the copy"][side], READ_ADVICE)
 }
 
 /// What the status says about the mirror. One that is stopped or blocked differs only until it continues.
@@ -104,8 +116,9 @@ async fn causes(admin: &Admin, source: &str, consumer: &str) -> Vec<String> {
 
 impl Tables {
     /// Notes in `outcome` the columns that it leaves out.
-    fn new(databases: &Databases, pair: Pair<'_>, outcome: &mut Outcome) -> Result<Self, CliError> {
-        let refused = |why: String| CliError::Usage(format!("cannot compare {}: {why}", pair.mirror.table));
+    fn new(databases: &Databases, pair: Pair<'_>, outcome: &mut Outcome) -> Result<Self, CommandError> {
+        let refused =
+            |why: String| CommandError::Usage(format!("cannot compare {}: {why}", pair.mirror.table));
         if let Some((what, fix)) = pair.key_mismatch() {
             return Err(refused(format!("{what}; {fix}")));
         }
@@ -114,7 +127,7 @@ impl Tables {
             match copy {
                 None => outcome.missing_columns.push(original.name.clone()),
                 Some(copy) if !original.is_key && is_restated(original, copy) => {
-                    output::warn(format!(
+                    command::warn(format!(
                         "warning: {} is not compared, because the copy stores its type {} in another notation",
                         original.quoted, original.data_type
                     ));
@@ -129,11 +142,12 @@ impl Tables {
         };
         let kinds = [pair.original.table.database, copy.table.database];
         let key_len = copy.key_order.len();
-        let side = |index: usize, database, located| {
+        let side = |index: usize, database: &Database, located| {
             let columns = matched.iter().map(|columns| columns[index].clone()).collect();
-            Side { reader: reader(database), selection: Arc::new(Selection { located, columns }) }
+            Side { reader: database.reader(), selection: Arc::new(Selection { located, columns }) }
         };
-        let sides = [side(ORIGINAL, &databases.original, pair.original), side(COPY, &databases.copy, copy)];
+        let sides =
+            [side(ORIGINAL, &databases.original.database, pair.original), side(COPY, &databases.copy, copy)];
         Ok(Self { sides, columns: matched.into_iter().map(|it| Compared::new(it, kinds)).collect(), key_len })
     }
 }

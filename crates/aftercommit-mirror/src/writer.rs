@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit::core::inert;
+use aftercommit_diagnostics::command;
 use smol_str::SmolStr;
 use time::OffsetDateTime;
 
@@ -23,7 +24,6 @@ use super::state::{Position, State, digest, overflow_name};
 use super::table::Table;
 use super::translate::{Action, Translator};
 use super::{Mirror, MirrorStore, statements};
-use crate::output;
 
 /// After this long, the remaining events are left to the next transaction, so that locks are released.
 const TIME_BUDGET: Duration = Duration::from_secs(1);
@@ -209,7 +209,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         let present = Vec::from_iter(event.after.iter().filter_map(|it| Some(&column(&it.name)?.name)));
         let columns = earlier.iter().filter_map(|field| column(field));
         for absent in columns.filter(|it| !it.is_generated && !present.contains(&&it.name)) {
-            output::warn(format!(
+            command::warn(format!(
                 "warning: the events no longer have a field for {}.{}, which keeps its old values; if the original generates \
                  that column, generate it in the copy too, and if the original has dropped it, drop it",
                 self.table.quoted,

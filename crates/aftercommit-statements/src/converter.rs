@@ -6,11 +6,12 @@ use std::sync::atomic::AtomicBool;
 use aftercommit::core::{BoxError, ConsumerName};
 use aftercommit::inbox::InboxStore;
 use aftercommit::{Consumer, Converter, Failure, IdPolicy, IdSource, Message};
+use aftercommit_mapping::source::Part;
+use aftercommit_mapping::{Id, Mapped, ReusedIds};
 use async_trait::async_trait;
 use metrics::{Counter, counter};
 
-use crate::config::source::Part;
-use crate::mapping::{Id, Mapped, Mapping, ReusedIds};
+use crate::Mapping;
 
 /// Ids under which different messages arrived.
 const REUSED_IDS: &str = "aftercommit_reused_ids_total";

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, SqlSafeStr as _, SqlStr};
+use aftercommit_mapping::Value;
+use aftercommit_mapping::parameter::Parameter;
 use async_trait::async_trait;
 
-use crate::config::parameter::Parameter;
-use crate::config::statement::Statement;
-use crate::mapping::{Mapping, Value};
+use crate::Mapping;
+use crate::statement::Statement;
 
 #[async_trait]
 pub(super) trait Dialect: InboxStore + Clone {
@@ -17,8 +17,6 @@ pub(super) trait Dialect: InboxStore + Clone {
     type Setup: Default + Send + Sync + 'static;
     /// What the statements of one message share.
     type Context: Default + Send;
-
-    async fn create_tables(&self) -> Result<(), StoreError>;
 
     async fn setup(&self, _: &Mapping) -> Result<Self::Setup, sqlx::Error> {
         Ok(Self::Setup::default())

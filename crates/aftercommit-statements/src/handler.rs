@@ -8,14 +8,15 @@ use aftercommit::core::handling::is_rebuilding;
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::sql::sqlx;
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
+use aftercommit_mapping::{MAX_QUOTED, Value};
 use async_trait::async_trait;
 
 use super::converter;
 use super::dialect::{Cause, Dialect, Prepared};
-use crate::config::statement::Statement;
-use crate::error::CliError;
-use crate::mapping::{MAX_QUOTED, Mapping, Route, Value};
+use crate::statement::Statement;
+use crate::{Mapping, Route};
 
 const POOLER_ADVICE: &str =
     "check the database; behind PgBouncer in transaction mode, add pgbouncer=true to its URL";
@@ -57,11 +58,11 @@ pub(super) async fn prepare<S: Dialect>(
     store: &S,
     route: &Route,
     statement: &Statement,
-) -> Result<Prepared, CliError> {
+) -> Result<Prepared, CommandError> {
     store.prepare(statement, &route.parameters).await.map_err(|error| {
         if let Some(fault) = store.classify(&error) {
             let error = StoreError::new(fault, "failed to prepare a statement").with_source(error);
-            return CliError::new(error, Some(POOLER_ADVICE));
+            return CommandError::new(error, Some(POOLER_ADVICE));
         }
         let hint = if statement.uses_outbox() { "; `aftercommit migrate` creates the outbox" } else { "" };
         statement.at.error(format!("the database refuses the statement: {}{hint}", describe(&error)))
@@ -69,7 +70,7 @@ pub(super) async fn prepare<S: Dialect>(
 }
 
 impl<S: Dialect> SqlHandler<S> {
-    pub(super) async fn prepare(store: &S, mapping: &Arc<Mapping>) -> Result<Self, CliError> {
+    pub(super) async fn prepare(store: &S, mapping: &Arc<Mapping>) -> Result<Self, CommandError> {
         let mut all = Vec::new();
         for route in &mapping.routes {
             let mut prepared = Vec::new();
@@ -80,7 +81,10 @@ impl<S: Dialect> SqlHandler<S> {
         }
         let setup = store.setup(mapping).await.map_err(|error| {
             let fault = store.classify(&error).unwrap_or(Fault::Refused);
-            CliError::new(StoreError::new(fault, "failed to inspect the statements").with_source(error), None)
+            CommandError::new(
+                StoreError::new(fault, "failed to inspect the statements").with_source(error),
+                None,
+            )
         })?;
         Ok(Self { mapping: Arc::clone(mapping), prepared: all, setup, store: store.clone() })
     }

@@ -1,6 +1,6 @@
 //! Finds the columns that a statement's inserts omit. If one of them needs a value, no message can supply it.
 
-use crate::config::syntax::{Syntax, unquoted};
+use crate::syntax::{Syntax, unquoted};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Insert<'a> {

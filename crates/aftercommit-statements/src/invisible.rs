@@ -1,7 +1,8 @@
 //! Names the characters that text copied from a web page or a document has, and that look like others or like nothing.
 
 /// Describes such a character and what to do about it.
-pub(super) fn describe(character: char) -> Option<String> {
+#[must_use]
+pub fn describe(character: char) -> Option<String> {
     let (name, fix) = match character {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with an ordinary space"),
         '\u{ad}'

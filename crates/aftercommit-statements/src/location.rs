@@ -2,19 +2,23 @@
 
 use std::fmt::{self, Display};
 
-use crate::error::CliError;
+use aftercommit_diagnostics::command::CommandError;
 
 /// A key in the file.
 #[derive(Clone, Debug)]
-pub(crate) struct Location {
-    pub(super) file: String,
-    pub(crate) line: usize,
-    pub(super) key: String,
+pub struct Location {
+    /// The path, as the user gave it.
+    pub file: String,
+    /// From 1.
+    pub line: usize,
+    /// With its parents; empty for the whole file.
+    pub key: String,
 }
 
 impl Location {
-    pub(crate) fn error(&self, what: impl Display) -> CliError {
-        CliError::InvalidLine(format!("{self}: {what}"))
+    /// An error that starts with this place.
+    pub fn error(&self, what: impl Display) -> CommandError {
+        CommandError::InvalidLine(format!("{self}: {what}"))
     }
 }
 

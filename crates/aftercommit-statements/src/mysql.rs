@@ -2,15 +2,18 @@
 
 mod argument;
 mod batch;
+mod code;
 mod decimal;
+mod meaning;
 mod placeholders;
 mod reset;
 mod script;
+mod session;
 mod targets;
 mod times;
 mod upsert;
+mod zone;
 
-use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit::sql::MySqlInbox;
 use aftercommit::sql::sqlx::mysql::{
@@ -20,23 +23,25 @@ use aftercommit::sql::sqlx::{
     self, AssertSqlSafe, Column as _, Connection as _, Either, Executor as _, Row as _, SqlSafeStr as _,
     Statement as _, TypeInfo as _,
 };
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::error_number;
+use aftercommit_mapping::Value;
+use aftercommit_mapping::parameter::{Kind, Parameter};
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
 use self::argument::{Argument, Types};
 use self::decimal::Decimals;
 use self::placeholders::Slot;
+pub use self::session::{reconnect_for, time_zone_warning};
 use self::times::{Local, Zone};
 use super::dialect::{Cause, Dialect, Prepared};
 use super::insert::Insert;
-use crate::config::parameter::{Kind, Parameter};
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::database::mysql::code::{StoredCode, sql_of};
-use crate::database::mysql::error_number;
-use crate::database::mysql::meaning::is;
-use crate::mapping::{Mapping, Value};
-use crate::output;
+use crate::Mapping;
+use crate::mysql::code::{StoredCode, sql_of};
+use crate::mysql::meaning::is;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// Errors about a value that are outside SQLSTATE class 22 on one of the servers: NULL for a required column, truncation, and
 /// text that is invalid for a type, function or character set.
@@ -94,16 +99,12 @@ impl Dialect for MySqlInbox {
     type Setup = Setup;
     type Context = Context;
 
-    async fn create_tables(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
-
     async fn setup(&self, mapping: &Mapping) -> Result<Setup, sqlx::Error> {
         let statements = Vec::from_iter(mapping.routes.iter().flat_map(|route| route.statements.clone()));
         let StoredCode { mut bodies, unreadable } =
             StoredCode::reachable_from(self.pool(), &statements).await?;
         for routine in unreadable {
-            output::warn(format!(
+            command::warn(format!(
                 "warning: the user may not read the routine {routine}, so its user variables and temporary tables carry over to \
                  the next message; if it has any, grant SHOW_ROUTINE, or on MariaDB SELECT on mysql.proc"
             ));

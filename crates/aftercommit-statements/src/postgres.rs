@@ -10,18 +10,18 @@ use aftercommit::inbox::{InboxStore as _, Session as _};
 use aftercommit::sql::PgInbox;
 use aftercommit::sql::sqlx;
 use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError};
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::error_code;
+use aftercommit_mapping::Value;
+use aftercommit_mapping::parameter::Parameter;
 use async_trait::async_trait;
 
 use self::batch::Batched;
 use super::dialect::{Cause, Dialect, Prepared};
 use super::handler::{BuildConsumer, SqlHandler};
 use super::insert::Insert;
-use crate::config::parameter::Parameter;
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::database::error_code;
-use crate::mapping::Value;
-use crate::output;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// For a schema, table and column: the table at the root of its partitions, the column's index there, and whether a default or a
 /// BEFORE INSERT row trigger could have computed it.
@@ -41,7 +41,7 @@ impl BuildConsumer for PgInbox {
                 drop(statements);
                 return Consumer::batch(self.clone(), Batched(handler));
             }
-            output::warn(
+            command::warn(
                 "each statement of a batch takes its own round trip, because the database refuses them in a PL/pgSQL block; \
                  check that this role has USAGE on the language plpgsql",
             );
@@ -54,10 +54,6 @@ impl BuildConsumer for PgInbox {
 impl Dialect for PgInbox {
     type Setup = ();
     type Context = ();
-
-    async fn create_tables(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
 
     async fn prepare(
         &self,

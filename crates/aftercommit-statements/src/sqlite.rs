@@ -2,20 +2,19 @@
 
 mod decimal;
 
-use aftercommit::core::StoreError;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, SqliteConnection, Statement as _};
+use aftercommit_diagnostics::command::error_code;
+use aftercommit_mapping::Value;
+use aftercommit_mapping::parameter::{Kind, Parameter};
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
 use super::dialect::{Cause, Dialect, Prepared};
 use super::handler::BuildConsumer;
 use super::insert::Insert;
-use crate::config::parameter::{Kind, Parameter};
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::database::error_code;
-use crate::mapping::Value;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// The result codes TOOBIG, MISMATCH and CONSTRAINT_DATATYPE.
 const INVALID_VALUE: [&str; 3] = ["18", "20", "3091"];
@@ -33,10 +32,6 @@ impl BuildConsumer for SqliteInbox {}
 impl Dialect for SqliteInbox {
     type Setup = ();
     type Context = ();
-
-    async fn create_tables(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
 
     async fn prepare(
         &self,

@@ -2,10 +2,11 @@
 //!
 //! It recognises only quotes and comments. The database parses the rest, so that all of its dialect is available.
 
+use aftercommit_diagnostics::command::CommandError;
+
 use super::invisible;
 use super::location::Location;
 use super::syntax::{Syntax, Token, is_word};
-use crate::error::CliError;
 
 /// Other statements could end the transaction, or take effect when they are only prepared.
 const ALLOWED: [&str; 8] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "SELECT", "WITH", "CALL"];
@@ -13,15 +14,17 @@ const ALLOWED: [&str; 8] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "S
 const EVENTS: &str = "outbox_events";
 const SCHEDULED: &str = "outbox_scheduled";
 
+/// One SQL statement of a config file.
 #[derive(Clone, Debug)]
-pub(crate) struct Statement {
+pub struct Statement {
     /// The text before, between and after the parameters.
     pieces: Vec<String>,
     /// For each occurrence of a parameter, its index in the route.
-    pub(crate) parameters: Vec<usize>,
+    pub parameters: Vec<usize>,
     /// Whether it fails if it affects no row.
-    pub(crate) requires_row: bool,
-    pub(crate) at: Location,
+    pub requires_row: bool,
+    /// Where it starts.
+    pub at: Location,
     outbox: OutboxUse,
 }
 
@@ -37,17 +40,19 @@ impl Statement {
     }
 
     /// Its first word, in upper case.
-    pub(crate) fn keyword(&self) -> String {
+    pub fn keyword(&self) -> String {
         self.pieces[0].chars().take_while(char::is_ascii_alphabetic).collect::<String>().to_ascii_uppercase()
     }
 
     /// A procedure reports no number of rows.
-    pub(crate) fn is_call(&self) -> bool {
+    #[must_use]
+    pub fn is_call(&self) -> bool {
         self.pieces[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("CALL"))
     }
 
     /// Whether it names the outbox table, with any prefix.
-    pub(crate) const fn uses_outbox(&self) -> bool {
+    #[must_use]
+    pub const fn uses_outbox(&self) -> bool {
         self.outbox.names_events
     }
 
@@ -97,12 +102,12 @@ fn is_table(token: &str, name: &str) -> bool {
 }
 
 /// `names` are the route's parameters, and `start` is where `sql` begins.
-pub(super) fn parse(
+pub fn parse(
     sql: &str,
     names: &[&str],
     start: &Location,
     syntax: Syntax,
-) -> Result<Vec<Statement>, CliError> {
+) -> Result<Vec<Statement>, CommandError> {
     let (mut statements, mut open) = (Vec::new(), None::<Statement>);
     let (mut at, mut offset) = (start.clone(), 0);
     let mut brackets = Vec::new();
@@ -181,6 +186,18 @@ pub(super) fn parse(
 fn is_slice_colon(before: &str, is_declared: bool) -> bool {
     let ends_value = |text: &str| text.ends_with(|last| is_word(last) || last == ')' || last == ']');
     ends_value(before) || !is_declared && ends_value(before.trim_end())
+}
+
+/// An expression that fails in MySQL's strict mode, with the text in the error. Only stored code may use SIGNAL.
+#[must_use]
+pub fn mysql_error(text: &str) -> String {
+    format!("CAST({text} AS SIGNED)")
+}
+
+/// The expression that fails an upsert which has matched the wrong row. NULL would not, because AUTO_INCREMENT takes it as 0.
+#[must_use]
+pub fn other_row_error(key: &str) -> String {
+    mysql_error(&format!("CONCAT('a unique key matches the other row ', {key})"))
 }
 
 #[cfg(test)]

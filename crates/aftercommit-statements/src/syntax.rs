@@ -1,7 +1,8 @@
 //! Splits SQL into tokens, by a database's rules for quotes and comments.
 
+/// A database's rules for quotes and comments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     /// PostgreSQL and SQLite.
     Standard,
     /// MySQL and MariaDB, without the mode `NO_BACKSLASH_ESCAPES`.

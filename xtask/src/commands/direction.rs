@@ -34,14 +34,16 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" | "book-tests" => Some(vec![""]),
+        "mapping" => Some(vec!["", "diagnostics"]),
+        "statements" | "mirror" => Some(vec!["", "diagnostics", "mapping"]),
         "model-store" => Some(vec!["core", "inbox"]),
         "simulation" => Some(vec!["", "core", "inbox", "memory", "model-store"]),
         "examples" => with(&[]),
         "bench" => with(&["test-servers"]),
         "test-support" => with(&["model-store", "test-servers"]),
-        "lab" => with(&["diagnostics"]),
+        "lab" => Some(vec!["", "diagnostics"]),
         "end-to-end" => with(&["lab", "test-servers"]),
-        "cli" => with(&["diagnostics", "lab", "bench"]),
+        "cli" => Some(vec!["", "diagnostics", "lab", "mapping", "mirror", "statements"]),
         _ => None,
     }
 }
@@ -193,6 +195,9 @@ mod tests {
             ("aftercommit", "aftercommit-conformance"),
             ("aftercommit", "aftercommit-cli"),
             ("aftercommit-diagnostics", "aftercommit-lab"),
+            ("aftercommit-mapping", "aftercommit-statements"),
+            ("aftercommit-mirror", "aftercommit-statements"),
+            ("aftercommit-lab", "aftercommit-conformance"),
             ("aftercommit-end-to-end", "aftercommit-cli"),
             ("aftercommit-model-store", "aftercommit-sql"),
             ("aftercommit-inbox", "aftercommit-model-store"),

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use aftercommit_diagnostics::command::CommandError;
+
 use super::StoreArgs;
 use super::url::{self, SecretUrl};
 use crate::config::{Config, required_database_url};
-use crate::error::CliError;
 
 /// The arguments of the commands that concern a whole database.
 #[derive(Debug, clap::Args)]
@@ -31,12 +32,12 @@ pub(crate) struct ConnectionArgs {
 
 impl ConnectionArgs {
     /// Reads the config file, if one is given.
-    pub(crate) fn load(&self) -> Result<Option<Config>, CliError> {
+    pub(crate) fn load(&self) -> Result<Option<Config>, CommandError> {
         self.config.as_deref().map(|path| Config::load(path, self.database.as_deref())).transpose()
     }
 
     /// The database's URL, which is required, and the config file.
-    pub(crate) fn resolve(&self) -> Result<(String, Option<Config>), CliError> {
+    pub(crate) fn resolve(&self) -> Result<(String, Option<Config>), CommandError> {
         let config = self.load()?;
         Ok((required_database_url(self.database.as_deref(), config.as_ref())?, config))
     }

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use aftercommit_mapping::json::Pointer;
+
 use super::publish::parse_header;
 use super::url::SecretUrl;
 use super::{ServiceArgs, StoreArgs};
-use crate::json::Pointer;
 
 const EXAMPLES: &str = r#"Examples:
   aftercommit consume --config stock.toml --check

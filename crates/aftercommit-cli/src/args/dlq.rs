@@ -8,13 +8,13 @@ use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::State;
 use aftercommit::inbox::failures::admin::Cursor;
 use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit_diagnostics::command::CommandError;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
 use super::{ConnectionArgs, StoreArgs, url};
 use crate::config::parse_storage;
-use crate::error::CliError;
 
 const DLQ_EXAMPLES: &str = "\
 Examples:
@@ -305,11 +305,11 @@ pub(crate) struct ActionArgs {
 
 impl ActionArgs {
     /// The filter. Selecting everything requires `--all`.
-    pub(crate) fn filter(&self) -> Result<DeadLetterFilter, CliError> {
+    pub(crate) fn filter(&self) -> Result<DeadLetterFilter, CommandError> {
         let filter = self.letters.filter();
         if filter.is_all() && !self.all {
             let which = "no dead letters selected; pass --id, --key, --error, --class, --type, --position, --older-than, --newer-than or --all";
-            return Err(CliError::Usage(which.to_owned()));
+            return Err(CommandError::Usage(which.to_owned()));
         }
         Ok(match self.limit {
             Some(limit) => filter.limit(limit),

@@ -6,12 +6,12 @@ use std::time::Duration;
 use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::inbox::deployment::Deployment;
 use aftercommit::{RetryPolicy, Subscription};
+use aftercommit_diagnostics::command::CommandError;
 
 use super::StoreArgs;
 use super::duration::parse_duration;
 use super::url::SecretUrl;
 use crate::config::{default_prefetch, parse_binding, parse_storage};
-use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,19 +68,19 @@ pub(crate) struct DoctorArgs {
 
 impl DoctorArgs {
     /// The subscriptions that the options describe, with the defaults of those that are `recorded`.
-    pub(crate) fn subscriptions(&self, recorded: &[Deployment]) -> Result<Vec<Subscription>, CliError> {
+    pub(crate) fn subscriptions(&self, recorded: &[Deployment]) -> Result<Vec<Subscription>, CommandError> {
         let mut subscriptions =
             recorded.iter().map(Deployment::subscription).collect::<Result<Vec<_>, _>>()?;
         if let Some(consumer) = self.consumer.as_ref().filter(|_| recorded.is_empty()) {
             let what = "no source is recorded for that consumer; pass --source NAME, or the --database of the consumer";
-            let source = self.source.as_ref().ok_or_else(|| CliError::Usage(what.to_owned()))?;
+            let source = self.source.as_ref().ok_or_else(|| CommandError::Usage(what.to_owned()))?;
             subscriptions
                 .push(Subscription::new(consumer, source)?.with_prefetch(default_prefetch(None, 1))?);
         }
         subscriptions.into_iter().map(|subscription| self.apply_to(subscription)).collect()
     }
 
-    fn apply_to(&self, mut subscription: Subscription) -> Result<Subscription, CliError> {
+    fn apply_to(&self, mut subscription: Subscription) -> Result<Subscription, CommandError> {
         if let Some(prefetch) = self.prefetch {
             subscription = subscription.with_prefetch(prefetch)?;
         }

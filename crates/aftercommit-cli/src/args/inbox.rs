@@ -5,11 +5,11 @@ use std::time::Duration;
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::admin::State;
 use aftercommit_diagnostics::check_database_url;
+use aftercommit_diagnostics::command::CommandError;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
 use super::{ConnectionArgs, StoreArgs, url};
-use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -108,7 +108,7 @@ impl RecordsCommand {
     }
 
     /// Returns the database's URL, and takes a missing consumer from the config file.
-    pub(crate) fn resolve(&mut self) -> Result<String, CliError> {
+    pub(crate) fn resolve(&mut self) -> Result<String, CommandError> {
         let records = match self {
             Self::List(args) => &mut args.records,
             Self::Show(args) => &mut args.records,
@@ -244,7 +244,7 @@ pub(crate) struct ReconcileArgs {
 }
 
 impl ReconcileArgs {
-    pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
+    pub(crate) fn databases(&self) -> Result<[String; 2], CommandError> {
         let (first, _) = self.connection.resolve()?;
         let second = url::WITH.required(self.with.as_deref(), check_database_url)?;
         Ok([first, second])

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_lab::{Counter, broker_of, database_of};
 use clap::ValueEnum;
 
 use super::{ConnectionArgs, url};
 use crate::config::{Config, choose};
-use crate::error::CliError;
 
 const DEMO_EXAMPLES: &str = "\
 Examples:
@@ -39,14 +39,16 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// The broker and database URLs. Missing features for both are reported in one error.
-    pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CliError> {
+    pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CommandError> {
         let config = self.connection.load()?;
-        let url =
-            |setting, option: Option<&str>, default: &str, check: &dyn Fn(&str) -> Result<(), CliError>| {
-                let option = option.or_else(|| temporary_file(config.as_ref()?, setting));
-                choose(setting, option, config.as_ref(), check)?
-                    .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
-            };
+        let url = |setting,
+                   option: Option<&str>,
+                   default: &str,
+                   check: &dyn Fn(&str) -> Result<(), CommandError>| {
+            let option = option.or_else(|| temporary_file(config.as_ref()?, setting));
+            choose(setting, option, config.as_ref(), check)?
+                .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
+        };
         let broker =
             url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(Broker::Sqlqueue).url(), &|url| {
                 kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
@@ -56,8 +58,8 @@ impl RunArgs {
             Ok(database_of(url).map(drop)?)
         });
         match (broker, database) {
-            (Err(CliError::NotCompiled(broker)), Err(CliError::NotCompiled(database))) => {
-                Err(CliError::NotCompiled([broker, database].concat()))
+            (Err(CommandError::NotCompiled(broker)), Err(CommandError::NotCompiled(database))) => {
+                Err(CommandError::NotCompiled([broker, database].concat()))
             }
             (broker, database) => Ok((broker?, database?)),
         }
@@ -71,7 +73,7 @@ impl RunArgs {
 /// A run never uses a consumer's own queue file or SQLite database, so this returns the URL of a temporary one in its place.
 fn temporary_file(config: &Config, setting: url::UrlSetting) -> Option<&'static str> {
     config.url_template(setting)?;
-    let url = choose(setting, None, Some(config), |_| Ok::<_, CliError>(())).ok()??;
+    let url = choose(setting, None, Some(config), |_| Ok::<_, CommandError>(())).ok()??;
     ["sqlqueue:", "sqlite:"].into_iter().find(|scheme| url.starts_with(scheme))
 }
 
@@ -161,7 +163,7 @@ impl Broker {
         }
     }
 
-    fn check_scheme(self, url: &str) -> Result<(), CliError> {
+    fn check_scheme(self, url: &str) -> Result<(), CommandError> {
         let schemes: &[&str] = match self {
             Self::Sqlqueue => &["sqlqueue"],
             Self::Rabbitmq => &["amqp", "amqps"],
@@ -174,7 +176,7 @@ impl Broker {
             return Ok(());
         }
         let wanted = schemes.join(": or ");
-        Err(CliError::Usage(format!("the URL must begin with {wanted}: for this broker")))
+        Err(CommandError::Usage(format!("the URL must begin with {wanted}: for this broker")))
     }
 }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use aftercommit::outbox::admin::{OutboxFilter, Status};
+use aftercommit_diagnostics::command::CommandError;
 use clap::{Subcommand, ValueEnum};
 
 use super::DatabaseArgs;
 use super::duration::parse_duration;
-use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -84,7 +84,7 @@ impl OutboxCommand {
     }
 
     /// The filter. Fails if a change has neither a filter nor `--all`.
-    pub(crate) fn filter(&self) -> Result<OutboxFilter, CliError> {
+    pub(crate) fn filter(&self) -> Result<OutboxFilter, CommandError> {
         match self {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
@@ -214,11 +214,11 @@ pub(crate) struct ActionArgs {
 }
 
 impl ActionArgs {
-    fn filter(&self, status: Option<Status>) -> Result<OutboxFilter, CliError> {
+    fn filter(&self, status: Option<Status>) -> Result<OutboxFilter, CommandError> {
         let filter = self.filter.filter(status);
         if self.filter.filter(None) == OutboxFilter::default() && !self.all {
             let which = "no events selected; pass --id, --destination, --type, --aggregate, --older-than, --newer-than or --all";
-            return Err(CliError::Usage(which.to_owned()));
+            return Err(CommandError::Usage(which.to_owned()));
         }
         Ok(filter)
     }

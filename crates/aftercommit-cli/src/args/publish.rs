@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use aftercommit_mapping::json::Pointer;
+
 use super::url::SecretUrl;
-use crate::json::Pointer;
 
 const EXAMPLES: &str = "\
 Examples:

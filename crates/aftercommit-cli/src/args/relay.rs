@@ -6,13 +6,13 @@ mod tuning;
 use std::time::Duration;
 
 use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
+use aftercommit_diagnostics::command::CommandError;
 
 use self::consumers::Consumers;
 use self::tuning::Tuning;
 use super::duration::parse_duration;
 use super::{ConnectionArgs, ServiceArgs, StoreArgs, url};
 use crate::config::{broker_url, missing_url, required_database_url};
-use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -73,12 +73,12 @@ pub(crate) struct RelayArgs {
 }
 
 impl RelayArgs {
-    pub(crate) fn configure<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CliError> {
+    pub(crate) fn configure<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CommandError> {
         let orders = self.order.iter().map(|text| match text.rsplit_once('=') {
             Some((name, order)) => Ok((Some(name), parse_order(order)?)),
             None => Ok((None, parse_order(text)?)),
         });
-        let orders = orders.collect::<Result<Vec<_>, CliError>>()?;
+        let orders = orders.collect::<Result<Vec<_>, CommandError>>()?;
         let default = orders.iter().rev().find(|(name, _)| name.is_none()).map(|(_, order)| *order);
         let all = Orders::all(default.unwrap_or_default());
         let orders = orders.into_iter().filter_map(|(name, order)| Some((name?, order)));
@@ -101,7 +101,7 @@ impl RelayArgs {
     }
 
     /// The URLs of the broker and the database.
-    pub(crate) fn urls(&self) -> Result<(String, String), CliError> {
+    pub(crate) fn urls(&self) -> Result<(String, String), CommandError> {
         let config = self.connection.load()?;
         let broker =
             broker_url(self.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
@@ -113,11 +113,13 @@ impl RelayArgs {
     }
 }
 
-fn parse_order(text: &str) -> Result<Order, CliError> {
+fn parse_order(text: &str) -> Result<Order, CommandError> {
     match text {
         "strict" => Ok(Order::Strict),
         "partition" => Ok(Order::Partition),
         "none" => Ok(Order::None),
-        _ => Err(CliError::Usage(format!("invalid --order {text:?}; expected strict, partition or none"))),
+        _ => {
+            Err(CommandError::Usage(format!("invalid --order {text:?}; expected strict, partition or none")))
+        }
     }
 }

@@ -8,12 +8,12 @@ use aftercommit::sql::MySqlInboxOptions;
 use aftercommit::sql::PgInboxOptions;
 #[cfg(feature = "sqlite")]
 use aftercommit::sql::SqliteInboxOptions;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_statements::Statement;
 
 use super::duration::parse_duration;
 use crate::config::Config;
-use crate::config::statement::Statement;
 use crate::database::Purpose;
-use crate::error::CliError;
 
 /// The library's default. Connections are opened only when needed.
 #[cfg(any(feature = "postgres", feature = "mysql"))]
@@ -81,7 +81,7 @@ enum MySqlTransactions {
 macro_rules! server_options {
     ($args:ident, $purpose:ident, $options:ident) => {{
         if $args.busy_timeout.is_some() {
-            return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
+            return Err(CommandError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
         }
         let options = $options::default().allow_unsafe_commit($args.allows_unsafe_commit($purpose));
         let options =
@@ -131,9 +131,9 @@ impl StoreArgs {
     }
 
     #[cfg(feature = "postgres")]
-    pub(crate) fn postgres(&self, purpose: Purpose) -> Result<PgInboxOptions, CliError> {
+    pub(crate) fn postgres(&self, purpose: Purpose) -> Result<PgInboxOptions, CommandError> {
         if self.mysql_transactions.is_some() {
-            return Err(CliError::Usage("--mysql-transactions is for MySQL; omit it".to_owned()));
+            return Err(CommandError::Usage("--mysql-transactions is for MySQL; omit it".to_owned()));
         }
         let is_named = !self.no_named_statements && matches!(purpose, Purpose::Service | Purpose::Check);
         let options = server_options!(self, purpose, PgInboxOptions);
@@ -141,9 +141,9 @@ impl StoreArgs {
     }
 
     #[cfg(feature = "mysql")]
-    pub(crate) fn mysql(&self, purpose: Purpose) -> Result<MySqlInboxOptions, CliError> {
+    pub(crate) fn mysql(&self, purpose: Purpose) -> Result<MySqlInboxOptions, CommandError> {
         if self.no_named_statements {
-            return Err(CliError::Usage("--no-named-statements is for PostgreSQL; omit it".to_owned()));
+            return Err(CommandError::Usage("--no-named-statements is for PostgreSQL; omit it".to_owned()));
         }
         let never_commits = self.runs_statements && self.may_commit().is_none();
         let is_plain = self.mysql_transactions.map_or(never_commits, |kind| kind == MySqlTransactions::Plain);
@@ -152,9 +152,9 @@ impl StoreArgs {
     }
 
     #[cfg(feature = "sqlite")]
-    pub(crate) fn sqlite(&self, purpose: Purpose) -> Result<SqliteInboxOptions, CliError> {
+    pub(crate) fn sqlite(&self, purpose: Purpose) -> Result<SqliteInboxOptions, CommandError> {
         if self.schema.is_some() {
-            return Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned()));
+            return Err(CommandError::Usage("SQLite has no schemas; omit --schema".to_owned()));
         }
         let for_servers = [
             ("--no-named-statements", self.no_named_statements),
@@ -164,7 +164,7 @@ impl StoreArgs {
             ("--idle-in-transaction-timeout", self.idle_in_transaction_timeout.is_some()),
         ];
         if let Some((option, _)) = for_servers.iter().find(|(_, is_given)| *is_given) {
-            return Err(CliError::Usage(format!("{option} is for a database server; omit it")));
+            return Err(CommandError::Usage(format!("{option} is for a database server; omit it")));
         }
         let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
         let options =

@@ -1,6 +1,6 @@
 //! URLs that come from an option or an environment variable.
 
-use crate::error::CliError;
+use aftercommit_diagnostics::command::CommandError;
 
 pub(crate) const BROKER: UrlSetting = UrlSetting { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
 pub(crate) const DATABASE: UrlSetting =
@@ -51,22 +51,25 @@ pub(crate) struct UrlArg {
 
 impl UrlSetting {
     /// The URL, if one was given. An empty variable counts as unset.
-    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<UrlArg>, CliError> {
+    pub(crate) fn given(self, option: Option<&str>) -> Result<Option<UrlArg>, CommandError> {
         let Some(url) = option else {
             return self.read_variable();
         };
         if url.is_empty() {
-            return Err(CliError::Usage(format!("{} is empty; pass a URL or omit the option", self.option)));
+            return Err(CommandError::Usage(format!(
+                "{} is empty; pass a URL or omit the option",
+                self.option
+            )));
         }
         Ok(Some(UrlArg { url: url.to_owned(), name: self.option }))
     }
 
-    fn read_variable(self) -> Result<Option<UrlArg>, CliError> {
+    fn read_variable(self) -> Result<Option<UrlArg>, CommandError> {
         let Some(url) = std::env::var_os(self.variable).filter(|url| !url.is_empty()) else {
             return Ok(None);
         };
         let url = url.into_string();
-        let url = url.map_err(|_| CliError::Usage(format!("{} is not valid UTF-8", self.variable)))?;
+        let url = url.map_err(|_| CommandError::Usage(format!("{} is not valid UTF-8", self.variable)))?;
         Ok(Some(UrlArg { url, name: self.variable }))
     }
 
@@ -78,26 +81,26 @@ impl UrlSetting {
     }
 
     /// The validated URL, which must be given.
-    pub(crate) fn required<T, E: Into<CliError>>(
+    pub(crate) fn required<T, E: Into<CommandError>>(
         self,
         option: Option<&str>,
         check: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, CommandError> {
         let missing =
-            || CliError::Usage(format!("missing URL; pass {} URL or set {}", self.option, self.variable));
+            || CommandError::Usage(format!("missing URL; pass {} URL or set {}", self.option, self.variable));
         self.given(option)?.ok_or_else(missing)?.checked(check)
     }
 }
 
 impl UrlArg {
     /// Validates the URL. A usage error is prefixed with the option or variable that supplied it.
-    pub(crate) fn checked<T, E: Into<CliError>>(
+    pub(crate) fn checked<T, E: Into<CommandError>>(
         self,
         check: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, CommandError> {
         match check(&self.url).map_err(Into::into) {
             Ok(_) => Ok(self.url),
-            Err(CliError::Usage(what)) => Err(CliError::Usage(format!("{}: {what}", self.name))),
+            Err(CommandError::Usage(what)) => Err(CommandError::Usage(format!("{}: {what}", self.name))),
             Err(error) => Err(error),
         }
     }

@@ -1,15 +1,15 @@
 //! `audit --change`.
 
 use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog, Discarded, Status};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 
 use crate::args::AuditArgs;
-use crate::error::CliError;
 use crate::inbox::error::failed;
 use crate::table::{aligned, or_dash, printable};
 use crate::{exit, output};
 
-pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> Result<u8, CliError> {
+pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> Result<u8, CommandError> {
     let mut filter = AuditFilter::default();
     filter.through = Some(change);
     let Some(entry) = log.list(&filter, 1).await.map_err(failed)?.pop().filter(|it| it.id == change) else {

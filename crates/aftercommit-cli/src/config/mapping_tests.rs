@@ -1,11 +1,15 @@
+//! How the keys of a config file read messages.
+
 use std::io::Write as _;
 
+use aftercommit::Message;
 use aftercommit::core::HeaderValue;
+use aftercommit_mapping::Value;
+use aftercommit_statements::Mapping;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use proptest::prelude::*;
 
-use super::*;
 use crate::config::Config;
 
 /// `parameter` is the definition of the only parameter, such as `text = "/x"`.
@@ -143,15 +147,6 @@ fn epoch_times_and_connect_types_are_decoded_exactly() {
         (r#"{"scale": 2000000000, "value": "MDk="}"#, "connect_decimal"),
     ] {
         assert!(field(json, name).unwrap_err().starts_with("the field /x is not a"), "{name} {json}");
-    }
-}
-
-#[cfg(feature = "avro")]
-#[test]
-fn schema_id_is_found_with_and_without_gzip() {
-    for (plain, expected) in [(&b"\0\0\0\0\x07data"[..], Some([0, 0, 0, 0, 7])), (b"\0\0", None)] {
-        assert_eq!(super::decoder::framing(plain), expected);
-        assert_eq!(super::decoder::framing(&gzip(plain).body.unwrap()), expected);
     }
 }
 

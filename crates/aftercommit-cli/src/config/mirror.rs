@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mirror::{Mirror, parse_type};
+
 use super::environment::expand_name;
 use super::table::{Entry, flag};
-use crate::error::CliError;
-use crate::mirror::Mirror;
-use crate::mirror::schema::Type;
 
 pub(super) const MIRROR_KEYS: [&str; 8] =
     ["mirror", "exclude", "rename", "types", "placeholder", "merge", "exclude_tables", "allow_keyless"];
 
 pub(super) type Keys<'a> = super::table::Keys<'a, { MIRROR_KEYS.len() }>;
 
-pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
+pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CommandError> {
     let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables, allow_keyless] = keys
     else {
         let stray = keys.iter().flatten().next();
@@ -25,7 +25,7 @@ pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
     mirror.exclude = names(exclude.as_ref())?;
     mirror.exclude_tables = names(exclude_tables.as_ref())?;
     mirror.rename = by_field(rename.as_ref(), &mirror.exclude, not_empty)?;
-    mirror.types = by_field(types.as_ref(), &mirror.exclude, Type::parse)?;
+    mirror.types = by_field(types.as_ref(), &mirror.exclude, parse_type)?;
     if let Some(entry) = placeholder {
         mirror.placeholder = entry.parse(not_empty)?;
     }
@@ -34,7 +34,7 @@ pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
     Ok(Some(mirror))
 }
 
-fn names(list: Option<&Entry<'_>>) -> Result<Vec<String>, CliError> {
+fn names(list: Option<&Entry<'_>>) -> Result<Vec<String>, CommandError> {
     list.into_iter().flat_map(Entry::items).map(|it| it.parse(not_empty)).collect()
 }
 
@@ -42,7 +42,7 @@ fn by_field<T>(
     table: Option<&Entry<'_>>,
     excluded: &[String],
     parse: fn(&str) -> Result<T, String>,
-) -> Result<BTreeMap<String, T>, CliError> {
+) -> Result<BTreeMap<String, T>, CommandError> {
     let entries = table.map(Entry::entries).transpose()?.unwrap_or_default();
     if let Some(entry) = entries.iter().find(|entry| excluded.iter().any(|name| name == entry.name)) {
         return Err(entry.at.error("the field is also in `exclude`; remove it from one"));
@@ -59,7 +59,7 @@ fn not_empty(text: &str) -> Result<String, String> {
 }
 
 /// Refuses the keys that only statements use, in a file whose sources are all mirrored.
-pub(super) fn refuse_unused(keys: [Option<&Entry<'_>>; 6]) -> Result<(), CliError> {
+pub(super) fn refuse_unused(keys: [Option<&Entry<'_>>; 6]) -> Result<(), CommandError> {
     let is_default =
         |entry: &Entry<'_>| entry.name == "id" && matches!(entry.text(), Ok("position" | "native"));
     let unused = Vec::from_iter(keys.into_iter().flatten().filter(|entry| !is_default(entry)));

@@ -6,19 +6,19 @@ use std::time::Duration;
 use aftercommit::core::{ConfigError, ConsumerName, FailureStorage};
 use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::source::{NOTATION, Part, Source};
+use aftercommit_mapping::{Decoder, Id};
+use aftercommit_statements::Mapping;
+use aftercommit_statements::{Location, Syntax};
 
 use super::environment::{expand_name, expand_url};
-use super::location::Location;
 use super::mirror::{MIRROR_KEYS, refuse_unused};
-use super::source::{NOTATION, Part, Source};
 use super::sources::sources;
-use super::syntax::Syntax;
 use super::table::{Entry, File, flag};
 use super::{Config, default_prefetch, parse_storage};
 use crate::args::parse_duration;
 use crate::args::url::DATABASE;
-use crate::error::CliError;
-use crate::mapping::{Decoder, Id, Mapping};
 
 const MAX_LANES: i32 = 64;
 const MAX_BATCH: i32 = 1000;
@@ -29,7 +29,7 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CliError> {
+pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
     let file = File { name, text };
     let document = file.parse()?;
     let root = file.root(&document);
@@ -212,21 +212,21 @@ fn syntax(option: Option<&str>, in_file: Option<&Entry<'_>>) -> Option<Syntax> {
 pub(super) fn name_with<T, E: Display>(
     entry: &Entry<'_>,
     parse: impl FnOnce(String) -> Result<T, E>,
-) -> Result<T, CliError> {
+) -> Result<T, CommandError> {
     parse(entry.parse(expand_name)?).map_err(|error| entry.at.error(error))
 }
 
-fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, Location), CliError> {
+fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, Location), CommandError> {
     Ok((entry.text()?.to_owned().into(), entry.at))
 }
 
-fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CliError> {
+fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CommandError> {
     let delays: Result<Vec<_>, _> = entry.items().iter().map(|delay| delay.parse(parse_duration)).collect();
     RetryPolicy::new(delays?).map_err(|error| entry.at.error(error))
 }
 
 /// A number per second, or a text such as `600/m` or `5/10s`.
-fn rate(entry: &Entry<'_>) -> Result<(u32, Duration), CliError> {
+fn rate(entry: &Entry<'_>) -> Result<(u32, Duration), CommandError> {
     const EXPECTED: &str = "expected a whole number of messages per second, or a rate such as \"600/m\" or \"5/10s\", \
         from one per minute to a million per second";
     let parse = |text: &str| {
@@ -247,7 +247,7 @@ fn with_blocking(
     subscription: &Subscription,
     keys: Option<Entry<'_>>,
     dead_letters: Option<Entry<'_>>,
-) -> Result<RetryPolicy, CliError> {
+) -> Result<RetryPolicy, CommandError> {
     let (retry, keys) = (subscription.retry.clone(), keys.map(|entry| entry.boolean()).transpose()?);
     match dead_letters {
         Some(entry) if entry.boolean()? => {
@@ -266,7 +266,7 @@ fn with_blocking(
     }
 }
 
-fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Duration, CliError> {
+fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Duration, CommandError> {
     let age = entry.parse(parse_duration)?;
     // Checked as the consumer will, here for the line number. The consumer logs the warnings.
     let check = || Retention::new(age).apply_to(&mut subscription.clone());
@@ -276,7 +276,7 @@ fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Durat
 }
 
 /// A source for `id`, `type` or `key`, which is neither the whole body nor one of `refused`. `more` lists further choices.
-fn source_except(entry: &Entry<'_>, refused: &[Part], more: &str) -> Result<Source, CliError> {
+fn source_except(entry: &Entry<'_>, refused: &[Part], more: &str) -> Result<Source, CommandError> {
     let is_allowed = |source: &Source| !source.is_whole(&Part::Body) && !refused.contains(&source.part);
     entry.parse(|text| match Source::parse(text) {
         Err(error) if text.starts_with('/') || text.contains(":/") => Err(error),
@@ -284,7 +284,7 @@ fn source_except(entry: &Entry<'_>, refused: &[Part], more: &str) -> Result<Sour
     })
 }
 
-fn id_of(entry: &Entry<'_>) -> Result<Id, CliError> {
+fn id_of(entry: &Entry<'_>) -> Result<Id, CommandError> {
     let expected = |at: &Entry<'_>| {
         at.at.error(format!(
             "expected \"native\", \"cloudevents\", \"position\", or one or a list of: {NOTATION}, \"type\""

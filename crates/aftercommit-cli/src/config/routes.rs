@@ -1,15 +1,16 @@
 //! The tables under `on`: each event type's statements and parameters.
 
-use super::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
-use super::source::Source;
-use super::statement::{self, Statement};
-use super::syntax::Syntax;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::ANY_TYPE;
+use aftercommit_mapping::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
+use aftercommit_mapping::source::Source;
+use aftercommit_statements::Route;
+use aftercommit_statements::{Statement, Syntax};
+
 use super::table::{Entry, flag};
-use crate::error::CliError;
-use crate::mapping::{ANY_TYPE, Route};
 
 /// Without a database, as in `publish`, the statements are not run and may have any syntax.
-pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Vec<Route>, CliError> {
+pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Vec<Route>, CommandError> {
     let Some(syntax) = syntax else {
         let standard = routes(entries, Some(Syntax::Standard));
         return standard.or_else(|error| routes(entries, Some(Syntax::MySql)).or(Err(error)));
@@ -35,7 +36,7 @@ fn event_type(name: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CliError> {
+fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
     // TOML reads [on.order.created] as a table within a table.
     let is_nested = |inner: &&Entry<'_>| {
         !["params", "sql"].contains(&inner.name)
@@ -72,14 +73,14 @@ fn statements(
     names: &[&str],
     require_row: bool,
     syntax: Syntax,
-) -> Result<Vec<Statement>, CliError> {
+) -> Result<Vec<Statement>, CommandError> {
     let (sql, requires_row) = if item.is_table() {
         let [sql, own] = item.keys(["sql", "require_row"])?;
         (sql.ok_or_else(|| item.missing("sql", "\"UPDATE …\""))?, flag(own, require_row)?)
     } else {
         (item, require_row)
     };
-    let mut statements = statement::parse(sql.text()?, names, &sql.start_of_text(), syntax)?;
+    let mut statements = aftercommit_statements::parse(sql.text()?, names, &sql.start_of_text(), syntax)?;
     for statement in &mut statements {
         if requires_row && statement.is_call() {
             return Err(statement
@@ -91,7 +92,7 @@ fn statements(
     Ok(statements)
 }
 
-fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
+fn parameter(entry: &Entry<'_>) -> Result<Parameter, CommandError> {
     let needs_type = || {
         let (name, types) = (entry.name, TYPES.map(|(name, ..)| name).join(", "));
         entry.at.error(format!(

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use aftercommit::Subscription;
 use aftercommit::core::ConsumerName;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mirror::Mirror;
 
 use super::mirror::{Keys, MIRROR_KEYS, mirror};
 use super::parse_binding;
 use super::read::name_with;
 use super::table::Entry;
-use crate::error::CliError;
-use crate::mirror::Mirror;
 
 /// Each source is a name or a table. `common` and `common_mirror` are from the top of the file, for a single source.
 pub(super) fn sources(
@@ -18,7 +18,7 @@ pub(super) fn sources(
     common: Option<&Entry<'_>>,
     common_mirror: &Keys<'_>,
     consumer: &ConsumerName,
-) -> Result<(Vec<Subscription>, BTreeMap<String, Mirror>), CliError> {
+) -> Result<(Vec<Subscription>, BTreeMap<String, Mirror>), CommandError> {
     let (items, mut all, mut mirrors) =
         (entry.items(), Vec::<Subscription>::new(), BTreeMap::<_, Mirror>::new());
     if let Some(common) = common.filter(|_| items.len() > 1) {

@@ -3,11 +3,9 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_statements::{Location, invisible};
 use toml::de::{DeTable, DeValue};
-
-use super::invisible;
-use super::location::Location;
-use crate::error::CliError;
 
 /// The file's name and text.
 #[derive(Clone, Copy)]
@@ -18,7 +16,7 @@ pub(super) struct File<'a> {
 
 impl<'a> File<'a> {
     /// The parser's own message would quote the line, which may contain a password.
-    pub(super) fn parse(self) -> Result<DeValue<'a>, CliError> {
+    pub(super) fn parse(self) -> Result<DeValue<'a>, CommandError> {
         let table = DeTable::parse(self.text).map_err(|error| {
             let mut at = self.at(error.span().map_or(0, |span| span.start), String::new());
             let line = self.text.lines().nth(at.line - 1).unwrap_or_default();
@@ -60,7 +58,7 @@ pub(super) struct Entry<'a> {
 pub(super) type Keys<'a, const N: usize> = [Option<Entry<'a>>; N];
 
 impl<'a> Entry<'a> {
-    fn expected(&self, what: &str) -> CliError {
+    fn expected(&self, what: &str) -> CommandError {
         self.at.error(format!("expected {what}, found {}", self.value.type_str()))
     }
 
@@ -69,7 +67,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The entries of a table, in the order of the file.
-    pub(super) fn entries(&self) -> Result<Vec<Self>, CliError> {
+    pub(super) fn entries(&self) -> Result<Vec<Self>, CommandError> {
         let table = self.value.as_table().ok_or_else(|| self.expected("a table"))?;
         let entries = table.iter().map(|(key, value)| {
             let name: &str = key.get_ref();
@@ -82,7 +80,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The entries with these names. Any other key is an error.
-    pub(super) fn keys<const N: usize>(&self, names: [&str; N]) -> Result<Keys<'a, N>, CliError> {
+    pub(super) fn keys<const N: usize>(&self, names: [&str; N]) -> Result<Keys<'a, N>, CommandError> {
         self.keys_with(names, []).map(|(entries, [])| entries)
     }
 
@@ -91,7 +89,7 @@ impl<'a> Entry<'a> {
         &self,
         own: [&str; N],
         shared: [&str; M],
-    ) -> Result<(Keys<'a, N>, Keys<'a, M>), CliError> {
+    ) -> Result<(Keys<'a, N>, Keys<'a, M>), CommandError> {
         let (entries, names) = (self.entries()?, [&own[..], &shared[..]].concat());
         if let Some(unknown) = entries.iter().find(|entry| !names.contains(&entry.name)) {
             return Err(unknown.at.error(format!("unknown key; expected one of {}", names.join(", "))));
@@ -100,7 +98,7 @@ impl<'a> Entry<'a> {
         Ok((own.map(find), shared.map(find)))
     }
 
-    pub(super) fn missing(&self, key: &str, example: &str) -> CliError {
+    pub(super) fn missing(&self, key: &str, example: &str) -> CommandError {
         self.at.error(format!("missing key `{key}`; add, for example, {key} = {example}"))
     }
 
@@ -114,7 +112,7 @@ impl<'a> Entry<'a> {
         items.collect()
     }
 
-    pub(super) fn text(&self) -> Result<&'a str, CliError> {
+    pub(super) fn text(&self) -> Result<&'a str, CommandError> {
         self.value.as_str().ok_or_else(|| self.expected("a string in quotes"))
     }
 
@@ -128,26 +126,26 @@ impl<'a> Entry<'a> {
     pub(super) fn parse<T, E: Display>(
         &self,
         parse: impl FnOnce(&'a str) -> Result<T, E>,
-    ) -> Result<T, CliError> {
+    ) -> Result<T, CommandError> {
         parse(self.text()?).map_err(|error| self.at.error(error))
     }
 
-    pub(super) fn boolean(&self) -> Result<bool, CliError> {
+    pub(super) fn boolean(&self) -> Result<bool, CommandError> {
         self.value.as_bool().ok_or_else(|| self.expected("true or false"))
     }
 
-    pub(super) fn integer(&self, range: RangeInclusive<i32>) -> Result<i32, CliError> {
+    pub(super) fn integer(&self, range: RangeInclusive<i32>) -> Result<i32, CommandError> {
         let integer = self.value.as_integer().ok_or_else(|| self.expected("a whole number"))?;
         let number =
             i32::from_str_radix(integer.as_str(), integer.radix()).ok().filter(|it| range.contains(it));
         number.ok_or_else(|| self.at.error(format!("expected {} to {}", range.start(), range.end())))
     }
 
-    pub(super) fn count(&self, max: i32) -> Result<usize, CliError> {
+    pub(super) fn count(&self, max: i32) -> Result<usize, CommandError> {
         self.integer(1..=max).map(|count| count.unsigned_abs() as usize)
     }
 }
 
-pub(super) fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CliError> {
+pub(super) fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CommandError> {
     entry.map_or(Ok(default), |entry| entry.boolean())
 }

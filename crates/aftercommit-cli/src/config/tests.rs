@@ -1,6 +1,7 @@
-use super::source::Source;
+use aftercommit_mapping::Id;
+use aftercommit_mapping::source::Source;
+
 use super::*;
-use crate::mapping::Id;
 
 const FILE: &str = r#"consumer = "inventory"
 source = "orders"

@@ -6,35 +6,35 @@ use std::path::Path;
 use aftercommit::console::{Access, User};
 use aftercommit::core::Secret;
 use aftercommit::core::body::json_text;
-
-use crate::error::CliError;
+use aftercommit_diagnostics::command::CommandError;
 
 pub(super) const VARIABLE: &str = "AFTERCOMMIT_CONSOLE_CREDENTIALS";
 
-pub(crate) fn load(file: Option<&Path>) -> Result<Option<Access>, CliError> {
+pub(crate) fn load(file: Option<&Path>) -> Result<Option<Access>, CommandError> {
     let Some(file) = file else {
         let value = std::env::var_os(VARIABLE).filter(|value| !value.is_empty());
         return value.map(|value| parse(VARIABLE, value.as_encoded_bytes())).transpose();
     };
     // Not named, because the credentials themselves may have been passed by mistake.
-    let unreadable = |error| CliError::Usage(format!("failed to read the file of --credentials: {error}"));
+    let unreadable =
+        |error| CommandError::Usage(format!("failed to read the file of --credentials: {error}"));
     parse(&file.display().to_string(), &std::fs::read(file).map_err(unreadable)?).map(Some)
 }
 
 /// No error quotes a line, which may be a password.
-fn parse(origin: &str, bytes: &[u8]) -> Result<Access, CliError> {
+fn parse(origin: &str, bytes: &[u8]) -> Result<Access, CommandError> {
     // Editors write the same byte order marks as producers do.
     let bytes = json_text(bytes);
     // UTF-16 without a byte order mark is valid UTF-8.
     let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
     let text =
-        text.ok_or_else(|| CliError::Usage(format!("{origin} is not valid UTF-8; save it as UTF-8")))?;
+        text.ok_or_else(|| CommandError::Usage(format!("{origin} is not valid UTF-8; save it as UTF-8")))?;
     let (text, mut users, mut names) = (text.replace("\r\n", "\n"), Vec::new(), HashSet::new());
     for (index, line) in text.split(['\n', '\r']).map(str::trim).enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let invalid = |what: &str| CliError::InvalidLine(format!("{origin}:{}: {what}", index + 1));
+        let invalid = |what: &str| CommandError::InvalidLine(format!("{origin}:{}: {what}", index + 1));
         let (name, password) = line.split_once(':').ok_or_else(|| invalid("expected NAME:PASSWORD"))?;
         let (user, password) = (User::new(name.trim()), password.trim());
         if ["$2a$", "$2b$", "$2y$", "$apr1$", "$5$", "$6$", "{SHA}"]
@@ -58,7 +58,7 @@ fn parse(origin: &str, bytes: &[u8]) -> Result<Access, CliError> {
         users.push(entry);
     }
     Access::passwords(users).map_err(|_| {
-        CliError::Usage(format!("{origin} has no credentials; write one NAME:PASSWORD per line"))
+        CommandError::Usage(format!("{origin} has no credentials; write one NAME:PASSWORD per line"))
     })
 }
 

@@ -5,43 +5,38 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit::core::dead_letter::readable;
-use aftercommit::core::{MessageId, Origin, StoreError, inert};
-use aftercommit::inbox::Session as _;
-use aftercommit::{FailureClass, IdSource, Message};
-use aftercommit_diagnostics::describe;
+use aftercommit::core::{MessageId, Origin, inert};
+use aftercommit::{IdSource, Message};
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::json::Document;
+use aftercommit_mapping::{Id, Mapped};
+use aftercommit_statements::{Mapping, Statement, StatementStore as _};
 
-use super::dialect::Dialect;
-use super::handler::SqlHandler;
 use crate::args::SampleArgs;
 use crate::config::Config;
-use crate::error::CliError;
-use crate::json::Document;
-use crate::mapping::{Id, Mapped, Mapping, Value};
+use crate::database::{Database, with_store};
 use crate::samples::{self, Sample};
 use crate::table::MAX_CELL;
 use crate::{exit, output};
 
-pub(super) async fn run<S: Dialect>(
-    store: &S,
+pub(super) async fn run(
+    database: &Database,
     config: &Config,
     mapping: &Arc<Mapping>,
     (file, args): (&Path, &SampleArgs),
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let samples = samples::read(file)?;
     if args.event_type.is_some() && mapping.event_type.is_some() {
-        return Err(CliError::Usage(
+        return Err(CommandError::Usage(
             "the config file sets `type`, so --type would be ignored; remove one of them".to_owned(),
         ));
     }
-    let handler = SqlHandler::prepare(store, mapping).await?;
-    let failed = |error: StoreError| CliError::context("failed to try the samples")(error);
-    let mut session = store.open().await.map_err(failed)?;
-    session.begin().await.map_err(failed)?;
+    let mut transaction = with_store!(database, |store| store.dry_run(mapping)).await?;
     let (mut applied, mut failures) = (HashMap::<MessageId, &Sample>::new(), 0);
     for sample in &samples {
         let place = format!("{}:{}", file.display(), sample.line);
         let message = message(sample, config, args)
-            .map_err(|what| CliError::InvalidLine(format!("{place}: {what}")))?;
+            .map_err(|what| CommandError::InvalidLine(format!("{place}: {what}")))?;
         let mapped = mapping.read(&message);
         print_values(&place, mapping, &mapped);
         let result = match (&mapped.id, &mapped.route, &mapped.values) {
@@ -60,13 +55,9 @@ pub(super) async fn run<S: Dialect>(
                 Err(format!("dead-lettered: {reason}"))
             }
             (Ok(id), Ok(route), Ok(values)) => {
-                session.savepoint().await.map_err(failed)?;
-                let result = apply(&handler, session.connection(), *route, values).await;
+                let result = transaction.apply(*route, values, &mut print_rows).await?;
                 if result.is_ok() {
                     applied.extend(id.clone().map(|id| (id, sample)));
-                    session.release().await.map_err(failed)?;
-                } else {
-                    session.rollback_to().await.map_err(failed)?;
                 }
                 result
             }
@@ -76,7 +67,7 @@ pub(super) async fn run<S: Dialect>(
             output::out(format!("  would be {}", inert(what)));
         }
     }
-    session.rollback().await.map_err(failed)?;
+    transaction.rollback().await?;
     Ok(summary(samples.len(), failures))
 }
 
@@ -87,26 +78,13 @@ pub(super) fn summary(samples: usize, failures: usize) -> u8 {
     if failures == 0 { exit::OK } else { exit::FAILED }
 }
 
-/// The error says what would become of the message.
-async fn apply<S: Dialect>(
-    handler: &SqlHandler<S>,
-    db: &mut S::Connection,
-    route: usize,
-    values: &[Value],
-) -> Result<(), String> {
-    let ran = handler.run(db, route, values, |statement, rows| {
-        let rows = match rows {
-            _ if statement.is_call() => "called".to_owned(),
-            1 => "1 row".to_owned(),
-            _ => format!("{rows} rows"),
-        };
-        output::out(format!("  {} at line {}: {rows}", statement.keyword(), statement.at.line));
-    });
-    ran.await.map_err(|failure| {
-        let result = if failure.class() == FailureClass::Poison { "dead-lettered" } else { "retried" };
-        format!("{result}: {}", failure.chain())
-    })?;
-    S::check_deferred(db).await.map_err(|error| format!("retried: {}", describe(&error)))
+fn print_rows(statement: &Statement, rows: u64) {
+    let rows = match rows {
+        _ if statement.is_call() => "called".to_owned(),
+        1 => "1 row".to_owned(),
+        _ => format!("{rows} rows"),
+    };
+    output::out(format!("  {} at line {}: {rows}", statement.keyword(), statement.at.line));
 }
 
 fn print_values(place: &str, mapping: &Mapping, mapped: &Mapped) {

@@ -1,9 +1,9 @@
 //! States at startup which order holds.
 
 use aftercommit::core::Order;
+use aftercommit_mapping::source::Source;
 
 use crate::config::Config;
-use crate::config::source::Source;
 
 /// `delivery` is the broker's order, if that is known.
 pub(super) fn describe(config: &Config, delivery: Option<Order>) -> String {

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use aftercommit::core::ConfigError;
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
+use aftercommit::inbox::RetentionStore;
 use aftercommit::inbox::deployment::{Queues, announce, declare};
-use aftercommit::inbox::{InboxStore, RetentionStore};
-use aftercommit::{Consumer, ConsumerError, Retention, Running};
-use futures_util::{StreamExt as _, stream};
+use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription};
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mirror::{Background, MirrorDatabase as _};
+use aftercommit_statements::{Effects, StatementStore as _};
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 
-use super::handler::{self, BuildConsumer, SqlHandler};
-use super::progress::Effects;
-use super::{Job, TABLES_ADVICE, check, converter, failed};
-use crate::error::CliError;
-use crate::mirror::{self, Maintenance, MirrorHandler, MirrorStore};
+use super::{Job, TABLES_ADVICE, check, failed};
+use crate::database::with_store;
 
 /// Within Prometheus's usual scrape interval.
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,106 +24,85 @@ const LAG_INTERVAL: Duration = Duration::from_secs(10);
 /// Each start uses a database connection.
 const CONCURRENT_STARTS: usize = 4;
 
+/// Starts a consumer, whose type depends on the database.
+type Start = Box<
+    dyn FnOnce(Arc<dyn Broker>, Option<Retention>) -> LocalBoxFuture<'static, Result<Running, ConsumerError>>,
+>;
+
 impl Job<'_> {
-    pub(super) async fn start<S: BuildConsumer + MirrorStore + RetentionStore>(
+    pub(super) async fn start(
         &self,
-        store: &S,
         effects: &Arc<Effects>,
-    ) -> Result<(Running, Vec<Maintenance<S>>), CliError> {
-        let config = self.config;
+    ) -> Result<(Running, Vec<Box<dyn Background>>), CommandError> {
+        let Self { config, database, mapping, .. } = *self;
         // First, so that a wrong statement or database leaves nothing behind.
-        check(store, config).await?;
+        check(database, config).await?;
         if config.migrate {
-            store
-                .create_tables()
-                .await
-                .map_err(CliError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
+            let migrated = with_store!(database, |store| store.migrate().await);
+            migrated.map_err(CommandError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
         }
-        let (mut consumers, mut mirrors) = (Vec::new(), Vec::new());
-        if config.routed().next().is_some() {
-            consumers
-                .push((self.for_statements(store, effects).await?, Vec::from_iter(config.routed().cloned())));
+        let mut starts = Vec::new();
+        let routed = Vec::from_iter(config.routed().cloned());
+        if !routed.is_empty() {
+            let name = &config.first().consumer;
+            starts.push(with_store!(database, |store| {
+                let consumer =
+                    store.statement_consumer(name, mapping, config.max_batch, Arc::clone(effects)).await?;
+                self.with_limits(
+                    if config.ordered_keyless { consumer.ordered_keyless() } else { consumer },
+                    routed,
+                )
+            }));
         }
         let broker = aftercommit::connect(self.broker).await;
-        let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
+        let broker = broker.map_err(CommandError::context("failed to connect to the broker"))?;
         // `publish --config` declares the queues too.
-        announce(store, &*broker, &config.subscriptions, Queues::MayExist).await.map_err(failed)?;
+        with_store!(database, |store| announce(store, &*broker, &config.subscriptions, Queues::MayExist)
+            .await)
+        .map_err(failed)?;
         for subscription in config.subscriptions.iter().filter(|_| config.declare) {
-            let declared = declare(store, &*broker, subscription).await;
+            let declared = with_store!(database, |store| declare(store, &*broker, subscription).await);
             let others =
                 if subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
             declared.map_err(|error| match error {
                 ConsumerError::Broker(error) => {
-                    CliError::context(format!("failed to create the source{others}"))(error)
+                    CommandError::context(format!("failed to create the source{others}"))(error)
                 }
                 error => failed(error),
             })?;
         }
         let retention = if config.derives_retention() {
             let derived = Retention::for_sources(&*broker, &Vec::from_iter(&config.subscriptions)).await;
-            derived.map_err(CliError::context("failed to read the source's retention"))?
+            derived.map_err(CommandError::context("failed to read the source's retention"))?
         } else {
             config.retention.map(Retention::new)
         };
+        let mut mirrors = Vec::new();
         for subscription in &config.subscriptions {
             let Some(mirror) = config.mirrors.get(&subscription.source) else { continue };
-            let (scope, effects) = (mirror::scope(store, subscription).await?, Arc::clone(effects));
-            let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
-            let retained = maintenance.check_start(&*broker, subscription).await?;
-            mirrors.push(maintenance);
-            let decoder = self.mapping.decoder.clone();
-            let consumer =
-                MirrorHandler::new(store.clone(), mirror.clone(), scope, decoder, broker.product())
-                    .with_history(retained)
-                    .into_consumer()
-                    .max_batch(config.max_mirror_batch)
-                    .refuse_rebuild("it is a mirror, which only a new snapshot of its original rebuilds")
-                    .on_committed(move |_| effects.applied());
-            consumers.push((consumer, vec![subscription.clone()]));
+            let effects = Arc::clone(effects);
+            let count = move |_: &Message| effects.applied();
+            starts.push(with_store!(database, |store| {
+                let (consumer, background) =
+                    store.mirror_consumer(mirror, subscription, mapping.decoder.clone(), &*broker).await?;
+                mirrors.push(background);
+                let consumer = consumer.max_batch(config.max_mirror_batch).on_committed(count);
+                self.with_limits(consumer, vec![subscription.clone()])
+            }));
         }
-        let starts = consumers.into_iter().map(|(consumer, subscriptions)| {
-            let consumer = self.with_limits(consumer, subscriptions.len());
-            retention
-                .into_iter()
-                .fold(consumer, Consumer::retention)
-                .start_all(Arc::clone(&broker), subscriptions)
-        });
+        let starts = starts.into_iter().map(|start| start(Arc::clone(&broker), retention));
         let results = stream::iter(starts).buffered(CONCURRENT_STARTS).collect().await;
         Ok((all_or_none(results).await.map_err(failed)?, mirrors))
     }
 
-    async fn for_statements<S: BuildConsumer>(
+    fn with_limits<S: RetentionStore>(
         &self,
-        store: &S,
-        effects: &Arc<Effects>,
-    ) -> Result<Consumer<S>, CliError> {
+        consumer: Consumer<S>,
+        subscriptions: Vec<Subscription>,
+    ) -> Start {
         let config = self.config;
-        let handler = SqlHandler::prepare(store, self.mapping).await?;
-        let (effects, mapping, routes) =
-            (Arc::clone(effects), Arc::clone(self.mapping), Arc::clone(self.mapping));
-        let mut consumer = converter::install(
-            store.consumer(handler, config.max_batch),
-            self.mapping,
-            &config.first().consumer,
-        )
-        .on_committed(move |message| effects.committed(&mapping, message))
-        .max_batch(config.max_batch)
-        .circuit_breaker_ignores(move |message| handler::had_no_effect(&routes, message))
-        .circuit_breaker_if(handler::may_fail_every_message);
-        let mut statements = self.mapping.routes.iter().flat_map(|route| &route.statements);
-        if let Some(statement) = statements.find(|statement| statement.may_hide_events()) {
-            consumer = consumer.refuse_rebuild(format!(
-                "the statement at {} could append events again; append them in an INSERT of their own",
-                statement.at
-            ));
-        }
-        Ok(if config.ordered_keyless { consumer.ordered_keyless() } else { consumer })
-    }
-
-    /// `sources` is the number of this consumer's.
-    fn with_limits<S: InboxStore>(&self, consumer: Consumer<S>, sources: usize) -> Consumer<S> {
-        let config = self.config;
-        let memory = (DEFAULT_MEMORY_BUDGET / config.subscriptions.len() * sources).max(MIN_MEMORY_BUDGET);
+        let memory =
+            (DEFAULT_MEMORY_BUDGET / config.subscriptions.len() * subscriptions.len()).max(MIN_MEMORY_BUDGET);
         let mut consumer =
             consumer.lag_every(Some(LAG_INTERVAL)).memory_budget(memory).declare_when_missing(config.declare);
         if config.circuit_breaker {
@@ -133,7 +114,10 @@ impl Job<'_> {
         if let Some((lanes, _)) = config.lanes {
             consumer = consumer.lanes(lanes);
         }
-        consumer
+        Box::new(move |broker, retention| {
+            let consumer = retention.into_iter().fold(consumer, Consumer::retention);
+            consumer.start_all(broker, subscriptions).boxed_local()
+        })
     }
 }
 

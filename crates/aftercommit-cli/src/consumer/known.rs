@@ -3,11 +3,11 @@
 use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::deployment::Deployment;
+use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::StoreArgs;
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::inbox::error::failed;
 use crate::interrupt::unless_stopped;
 use crate::output;
@@ -52,8 +52,8 @@ pub(crate) async fn deployments(
 }
 
 /// Fails with a usage error that lists the known consumers, unless this is one of them.
-pub(crate) async fn require(admin: &Admin, name: &str) -> Result<(), CliError> {
-    unknown(admin, name).await.map_err(failed)?.map_or(Ok(()), |what| Err(CliError::Usage(what)))
+pub(crate) async fn require(admin: &Admin, name: &str) -> Result<(), CommandError> {
+    unknown(admin, name).await.map_err(failed)?.map_or(Ok(()), |what| Err(CommandError::Usage(what)))
 }
 
 /// Like [`require`], for a command that continues. It fails only if it is stopped, because the role may not read every table.
@@ -61,7 +61,7 @@ pub(crate) async fn warn(
     admin: &Admin,
     name: Option<&str>,
     stop: &CancellationToken,
-) -> Result<(), CliError> {
+) -> Result<(), CommandError> {
     let Some(name) = name else { return Ok(()) };
     if let Ok(Some(what)) =
         unless_stopped(stop, "the database", async { Ok(unknown(admin, name).await) }).await?

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use aftercommit::core::ConsumerName;
 use aftercommit::core::dead_letter::readable;
 use aftercommit::inbox::control::{ConsumerControl, Instance, Pause};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
-use crate::error::CliError;
 use crate::inbox::error::failed;
 use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
@@ -18,7 +18,7 @@ pub(super) async fn run(
     control: &dyn ConsumerControl,
     consumer: Option<&ConsumerName>,
     as_json: bool,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let instances = control.instances(consumer).await.map_err(failed)?;
     let pauses = control.pauses(consumer).await.map_err(failed)?;
     if as_json {

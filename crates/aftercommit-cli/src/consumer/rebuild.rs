@@ -5,24 +5,28 @@ use std::time::{Duration, Instant};
 
 use aftercommit::admin::{Admin, Operation, Rebuild, RebuildError, RebuildProgress};
 use aftercommit::core::ConsumerName;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::RebuildArgs;
 use crate::config::{broker_url, missing_url};
 use crate::database::require_queue_file;
-use crate::error::CliError;
 use crate::table::printable;
 use crate::{audit, exit, output};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(args: &RebuildArgs, consumer: &ConsumerName, admin: &Admin) -> Result<u8, CliError> {
+pub(super) async fn run(
+    args: &RebuildArgs,
+    consumer: &ConsumerName,
+    admin: &Admin,
+) -> Result<u8, CommandError> {
     let config = args.target.connection.load()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
     require_queue_file(&url).await?;
     let broker =
-        aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))?;
+        aftercommit::connect(&url).await.map_err(CommandError::context("failed to connect to the broker"))?;
     let mut rebuild = Rebuild::new(consumer.clone(), args.table.clone());
     rebuild.timeout = args.wait;
     let name = printable(consumer.as_str());
@@ -63,14 +67,14 @@ fn show(progress: RebuildProgress, shown_at: &Mutex<Option<Instant>>) {
     }
 }
 
-fn failed(name: &str, error: RebuildError) -> CliError {
+fn failed(name: &str, error: RebuildError) -> CommandError {
     match error {
-        RebuildError::Refused(reason) => CliError::failed(
+        RebuildError::Refused(reason) => CommandError::failed(
             format!("{name} cannot be rebuilt: {}", printable(&reason)),
             "nothing was deleted",
         ),
-        RebuildError::Unfinished(_) => CliError::new(error, Some("run the command again")),
-        _ => CliError::context_or(
+        RebuildError::Unfinished(_) => CommandError::new(error, Some("run the command again")),
+        _ => CommandError::context_or(
             format!("failed to rebuild {name}, and deleted nothing"),
             "fix the cause named above",
         )(error),

@@ -1,27 +1,18 @@
 //! MySQL and MariaDB.
 
-pub(crate) mod code;
-pub(crate) mod meaning;
-mod zone;
-
 use std::error::Error;
 
-use aftercommit::core::{Fault, StoreError};
-use aftercommit::inbox::InboxStore as _;
+use aftercommit::core::StoreError;
 use aftercommit::sql::MySqlInbox;
-use aftercommit::sql::sqlx::mysql::MySqlDatabaseError;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _};
+use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::{CommandError, error_number};
+use aftercommit_statements::mysql::{reconnect_for, time_zone_warning};
 use async_trait::async_trait;
 
-use self::code::StoredCode;
-use self::meaning::{Counted, check_pipes};
-use self::zone::Zones;
 use super::Purpose;
 use super::backend::{Backend, Facts};
 use crate::args::StoreArgs;
-use crate::error::CliError;
-use crate::output;
 
 const FACTS: Facts = Facts {
     kind: DatabaseKind::MySql,
@@ -46,28 +37,18 @@ const FACTS: Facts = Facts {
     ]),
 };
 
-/// Without these modes, the server truncates or replaces a value that does not fit, with only a warning.
-const STRICT: &str = "SET SESSION sql_mode = \
-    concat_ws(',', nullif(@@sql_mode, ''), 'STRICT_ALL_TABLES,NO_ZERO_IN_DATE,ERROR_FOR_DIVISION_BY_ZERO')";
-
-/// At a stricter level, deleting an absent row locks a gap, and lanes that then insert there deadlock.
-const READ_COMMITTED: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
-
 const UNKNOWN_TIME_ZONE: u16 = 1298;
-
-const COUNTS_MATCHED_ROWS: &str = "because of require_row, ROW_COUNT() in a routine or trigger also counts the rows that an update \
-    leaves unchanged, unlike in the mysql client; move require_row to a SELECT … FOR UPDATE of the row";
 
 pub(super) async fn connect(
     purpose: Purpose,
     url: &str,
     store: &StoreArgs,
-) -> Result<Result<MySqlInbox, StoreError>, CliError> {
+) -> Result<Result<MySqlInbox, StoreError>, CommandError> {
     let options = store.mysql(purpose)?;
     let inbox = match MySqlInbox::connect_with(url, options.clone()).await {
         Ok(inbox) if store.runs_statements => inbox,
         Err(error) if is_unknown_time_zone(&error) => {
-            return Err(CliError::Usage(
+            return Err(CommandError::Usage(
                 "the server does not know the timezone in the database's URL; write server, an offset such as +08:00, or a name \
                  such as Europe/Berlin after loading the server's time zone tables with mysql_tzinfo_to_sql"
                     .to_owned(),
@@ -75,50 +56,7 @@ pub(super) async fn connect(
         }
         other => return Ok(other),
     };
-    let read = async {
-        Ok((
-            Zones::read(inbox.pool()).await?,
-            StoredCode::reachable_from(inbox.pool(), &store.statements).await?,
-        ))
-    };
-    let (zones, code) = match read.await {
-        Ok(read) => read,
-        Err::<_, sqlx::Error>(error) => {
-            let fault = inbox.classify(&error).unwrap_or(Fault::Refused);
-            return Ok(Err(
-                StoreError::new(fault, "failed to read the time zone and the routines").with_source(error)
-            ));
-        }
-    };
-    let counted = Counted::for_statements(&store.statements, &code)?;
-    let pipes = store.statements.iter().map(check_pipes).collect::<Result<Vec<_>, _>>()?;
-    let counts = (counted == Counted::MatchedAlsoInStoredCode).then(|| COUNTS_MATCHED_ROWS.to_owned());
-    for warning in [zones.warning, counts].into_iter().chain(pipes).flatten() {
-        output::warn(format!("warning: {warning}"));
-    }
-    // The store leaves sql_mode to the application, which sets it on its own pool.
-    let pool = inbox.pool().options().clone();
-    // A config file's own statements keep the server's isolation level.
-    let only_mirrors = store.statements.is_empty();
-    let pool = pool.after_connect(move |connection, _| {
-        Box::pin(async move {
-            if only_mirrors {
-                connection.execute(READ_COMMITTED).await?;
-            }
-            connection.execute(STRICT).await.map(drop)
-        })
-    });
-    // Times are converted for the zone that was read, so later connections must not follow a change of the server's.
-    let server = (*inbox.pool().connect_options())
-        .clone()
-        .timezone(zones.session)
-        .found_rows(counted != Counted::Changed);
-    inbox.pool().close().await;
-    Ok(Ok(MySqlInbox::with_options(pool.connect_lazy_with(server), options)))
-}
-
-pub(crate) fn error_number(error: &sqlx::Error) -> Option<u16> {
-    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
+    reconnect_for(&store.statements, inbox, options).await
 }
 
 fn is_unknown_time_zone(error: &(dyn Error + 'static)) -> bool {
@@ -160,7 +98,7 @@ impl Backend for MySqlInbox {
     }
 
     async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {
-        Ok(Zones::read(self.pool()).await?.warning)
+        time_zone_warning(self).await
     }
 
     /// Only `performance_schema` names the holder of a metadata lock, and an application's user cannot read it.

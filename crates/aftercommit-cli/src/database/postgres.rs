@@ -4,12 +4,12 @@ use aftercommit::core::StoreError;
 use aftercommit::sql::PgInbox;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 
 use super::Purpose;
 use super::backend::{Backend, Facts};
 use crate::args::StoreArgs;
-use crate::error::CliError;
 
 const FACTS: Facts = Facts {
     kind: DatabaseKind::Postgres,
@@ -37,7 +37,7 @@ pub(super) async fn connect(
     purpose: Purpose,
     url: &str,
     store: &StoreArgs,
-) -> Result<Result<PgInbox, StoreError>, CliError> {
+) -> Result<Result<PgInbox, StoreError>, CommandError> {
     Ok(PgInbox::connect_with(url, store.postgres(purpose)?).await)
 }
 

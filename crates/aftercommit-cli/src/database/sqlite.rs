@@ -4,12 +4,12 @@ use aftercommit::core::StoreError;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::sql::{SqliteInbox, sqlite_file};
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 
 use super::backend::{Backend, Facts};
 use super::{Purpose, require_file};
 use crate::args::StoreArgs;
-use crate::error::CliError;
 
 const FACTS: Facts = Facts {
     kind: DatabaseKind::Sqlite,
@@ -26,7 +26,7 @@ pub(super) async fn connect(
     purpose: Purpose,
     url: &str,
     store: &StoreArgs,
-) -> Result<Result<SqliteInbox, StoreError>, CliError> {
+) -> Result<Result<SqliteInbox, StoreError>, CommandError> {
     let (options, path) = (store.sqlite(purpose)?, sqlite_file(url)?);
     if purpose != Purpose::Migrate {
         require_file(&path)?;

@@ -12,12 +12,12 @@ use aftercommit::{
     Broker, Consumer, Destination, Failure, Handled, Message, Retention, RetryPolicy, Running, Subscription,
     handler_fn,
 };
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use crate::console::{Server, credentials};
 use crate::database::Database;
-use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::output;
 
@@ -29,11 +29,14 @@ const COUNTRIES: [&str; 5] = ["DE", "FR", "US", "JP", "BR"];
 /// The orders whose tax rate counts as added since they failed, so that a replay succeeds.
 type Fixed = Arc<Mutex<HashSet<u64>>>;
 
-pub(super) async fn run(listen: Option<&str>) -> Result<u8, CliError> {
+pub(super) async fn run(listen: Option<&str>) -> Result<u8, CommandError> {
     let server = Server::bind(listen, credentials::load(None)?).await?;
-    let folder = tempfile::tempdir().map_err(CliError::context("failed to create a temporary folder"))?;
+    let folder = tempfile::tempdir().map_err(CommandError::context("failed to create a temporary folder"))?;
     let failed = |error: BoxError| {
-        CliError::failed(format!("the demo failed: {error}"), "check that TMPDIR is writable and has space")
+        CommandError::failed(
+            format!("the demo failed: {error}"),
+            "check that TMPDIR is writable and has space",
+        )
     };
     stoppable("stopping the shop and removing its files", async |stop| {
         let store = SqliteInbox::open(folder.path().join("shop.db"), Default::default()).await.map_err(|error| failed(error.into()))?;

@@ -8,18 +8,18 @@ use aftercommit::inbox::failures::{Query, StoredFailures};
 use aftercommit::inbox::letters::{
     Bulk, DeadLetterFilter, End, IfHandled, Incomplete, Letter, Outcome, Summary,
 };
+use aftercommit_diagnostics::command::CommandError;
 
 use super::report::{Action, Report};
 use super::target::Target;
 use super::{failed, inbox, store_failed, unread};
 use crate::args::{ActionArgs, ReplayArgs};
 use crate::database::Purpose;
-use crate::error::CliError;
 use crate::{audit, output};
 
 const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 
-pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     let handled = match (args.force, args.discard_handled) {
         (true, _) => IfHandled::Replay,
         (_, true) => IfHandled::Discard,
@@ -28,7 +28,7 @@ pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8,
     if args.skip_overtaken && !target.is_database {
         let what =
             "a broker has no record of the messages that overtook a dead letter; omit --skip-overtaken";
-        return Err(CliError::Usage(what.to_owned()));
+        return Err(CommandError::Usage(what.to_owned()));
     }
     let retention = args.retention.or_else(|| target.retention()).unwrap_or(DEFAULT_RETENTION);
     Job {
@@ -42,7 +42,7 @@ pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8,
     .await
 }
 
-pub(super) async fn discard(args: &ActionArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn discard(args: &ActionArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION, skips_overtaken: false }
         .run()
         .await
@@ -57,7 +57,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&self) -> Result<u8, CliError> {
+    async fn run(&self) -> Result<u8, CommandError> {
         let Self { args, target, action, .. } = *self;
         let filter = args.filter()?;
         let bulk = match action {
@@ -78,7 +78,9 @@ impl Job<'_> {
             .await?
         };
         Ok(match ran {
-            Ok(summary) => report.finish(&summary, summary.end.is_none().then_some(&CliError::Interrupted)),
+            Ok(summary) => {
+                report.finish(&summary, summary.end.is_none().then_some(&CommandError::Interrupted))
+            }
             Err(Incomplete { summary, error, .. }) => report.finish(&summary, Some(&failed(error))),
         })
     }
@@ -89,7 +91,7 @@ impl Job<'_> {
         filter: DeadLetterFilter,
         mut bulk: Bulk,
         report: &mut Report<'_>,
-    ) -> Result<Result<Summary, Incomplete>, CliError> {
+    ) -> Result<Result<Summary, Incomplete>, CommandError> {
         let (target, is_replay) = (self.target, self.action != Action::Discard);
         if is_replay {
             report.unread = unread::find(admin, target).await?;
@@ -124,7 +126,7 @@ impl Job<'_> {
         admin: &Admin,
         query: &Query,
         storage: FailureStorage,
-    ) -> Result<Recording, CliError> {
+    ) -> Result<Recording, CommandError> {
         let operation = match self.action {
             Action::Replay(if_handled) => Operation::Replay(query, storage, if_handled),
             Action::Discard => Operation::Discard(query, storage),
@@ -143,7 +145,7 @@ impl Job<'_> {
         filter: &DeadLetterFilter,
         bulk: Bulk,
         progress: impl FnMut(&Letter, Outcome, &Summary),
-    ) -> Result<Result<Summary, Incomplete>, CliError> {
+    ) -> Result<Result<Summary, Incomplete>, CommandError> {
         let (target, is_replay) = (self.target, self.action != Action::Discard);
         // Validates both URLs before connecting to either.
         let is_unchecked = is_replay && target.database_url()?.is_none();
@@ -199,7 +201,7 @@ pub(super) async fn select(
     target: &Target<'_>,
     filter: DeadLetterFilter,
     if_several: Option<&str>,
-) -> Result<Option<Query>, CliError> {
+) -> Result<Option<Query>, CommandError> {
     let mut query = target.query(filter);
     let matches =
         target.wait_for_database(async { failures.select(&query).await.map_err(store_failed) }).await?;
@@ -211,7 +213,7 @@ pub(super) async fn select(
         ([], _) => return Ok(None),
         (_, None) => query,
         ([(consumer, _)], _) => query.consumer(consumer),
-        (_, Some(options)) => return Err(CliError::Usage(format!("{found}; pass {options}"))),
+        (_, Some(options)) => return Err(CommandError::Usage(format!("{found}; pass {options}"))),
     };
     output::err(found);
     Ok(Some(query))

@@ -2,22 +2,22 @@
 
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::letters::DeadLetters;
+use aftercommit_diagnostics::command::CommandError;
 
 use super::failed;
 use super::target::Target;
 use crate::database::{Database, Purpose, with_store};
-use crate::error::CliError;
 
 /// Returns the database, which the caller closes, or `None` if none is given.
 pub(super) async fn attach(
     letters: &mut DeadLetters,
     target: &Target<'_>,
-) -> Result<Option<Database>, CliError> {
+) -> Result<Option<Database>, CommandError> {
     if target.database_url()?.is_none() {
         return Ok(None);
     }
     let database = target.open_database(Purpose::Operator).await?;
-    let attached: Result<(), CliError> =
+    let attached: Result<(), CommandError> =
         with_store!(&database, |store| target.wait_for_database(checked(letters, store.clone())).await);
     if let Err(error) = attached {
         database.close().await;
@@ -26,7 +26,7 @@ pub(super) async fn attach(
     Ok(Some(database))
 }
 
-async fn checked(letters: &mut DeadLetters, inbox: impl InboxStore) -> Result<(), CliError> {
+async fn checked(letters: &mut DeadLetters, inbox: impl InboxStore) -> Result<(), CommandError> {
     inbox.check().await.map_err(|error| failed(error.into()))?;
     *letters = letters.clone().inbox(inbox);
     Ok(())

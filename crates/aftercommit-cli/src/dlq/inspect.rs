@@ -6,6 +6,7 @@ use aftercommit::core::dead_letter::HEADER_PREFIX;
 use aftercommit::inbox::failures::StoredFailures;
 use aftercommit::inbox::failures::admin::Detail;
 use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 
 use super::end::{self, Scan};
@@ -13,10 +14,9 @@ use super::target::Target;
 use super::{failed, format, store_failed};
 use crate::args::{ListArgs, ShowArgs};
 use crate::database::Purpose;
-use crate::error::CliError;
 use crate::{exit, message, output};
 
-pub(super) async fn list(args: &ListArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn list(args: &ListArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     let filter = args.letters.filter().limit(args.limit);
     let (mut entries, mut next) = (Vec::new(), None);
     let scan = if target.is_database {
@@ -25,7 +25,7 @@ pub(super) async fn list(args: &ListArgs, target: &Target<'_>) -> Result<u8, Cli
         (entries, next) = (page.letters, page.next);
         Scan::of_database(next.is_some())
     } else if args.after.is_some() {
-        return Err(CliError::Usage(
+        return Err(CommandError::Usage(
             "a broker's queue has no pages; omit --after, and raise --limit".to_owned(),
         ));
     } else {
@@ -45,7 +45,7 @@ pub(super) async fn list(args: &ListArgs, target: &Target<'_>) -> Result<u8, Cli
     Ok(exit::OK)
 }
 
-pub(super) async fn show(args: &ShowArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn show(args: &ShowArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     let (filter, mut found) = (args.letters.filter().limit(1), None);
     let scan = if target.is_database {
         found = query(target, async |failures| failures.show(&target.query(filter)).await).await?;
@@ -75,7 +75,7 @@ pub(super) async fn show(args: &ShowArgs, target: &Target<'_>) -> Result<u8, Cli
 pub(super) async fn query<T>(
     target: &Target<'_>,
     read: impl AsyncFnOnce(StoredFailures) -> Result<T, StoreError>,
-) -> Result<T, CliError> {
+) -> Result<T, CommandError> {
     let read = async |admin: Admin| {
         target.wait_for_database(async { read(admin.failures().clone()).await.map_err(store_failed) }).await
     };
@@ -87,7 +87,7 @@ pub(super) async fn browse(
     target: &Target<'_>,
     filter: &DeadLetterFilter,
     mut visit: impl FnMut(Detail),
-) -> Result<Scan, CliError> {
+) -> Result<Scan, CommandError> {
     let letters = target.open_broker().await?;
     let mut browsing = target.wait_for_broker(async { letters.browse(filter).await.map_err(failed) }).await?;
     let read = async {

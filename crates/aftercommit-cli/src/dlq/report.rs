@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use aftercommit::admin::UnreadSource;
 use aftercommit::inbox::letters::{End, IfHandled, Letter, Objection, Outcome, Summary};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
 use super::end::{self, Scan};
@@ -11,7 +12,6 @@ use super::order::Order;
 use super::target::Target;
 use super::{PROGRESS_INTERVAL, failed, unread};
 use crate::args::ActionArgs;
-use crate::error::CliError;
 use crate::{exit, output};
 
 const UNREAD: &str = "a replayed message is not handled while no instance reads its source";
@@ -138,7 +138,7 @@ impl<'a> Report<'a> {
     }
 
     /// Prints the result and returns the exit code.
-    pub(super) fn finish(self, summary: &Summary, error: Option<&CliError>) -> u8 {
+    pub(super) fn finish(self, summary: &Summary, error: Option<&CommandError>) -> u8 {
         let letters = &self.args.letters;
         let Summary { replayed, discarded, left, end, complete, .. } = *summary;
         let is_missing = error.is_none() && letters.selects_one() && replayed + discarded + left == 0;

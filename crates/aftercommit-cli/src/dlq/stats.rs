@@ -2,6 +2,7 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit::inbox::failures::admin::{Backlog, Cause, Stats, StatsBuilder};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 
 use super::end::Scan;
@@ -10,11 +11,10 @@ use super::target::Target;
 use super::{store_failed, unread};
 use crate::args::StatsArgs;
 use crate::database::Purpose;
-use crate::error::CliError;
 use crate::table::{MAX_CELL, aligned, or_dash, to_the_second};
 use crate::{exit, output};
 
-pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     let (filter, limit) = (args.letters.filter(), args.limit.get());
     let mut unread = Vec::new();
     let (stats, scan) = if target.is_database {

@@ -6,6 +6,7 @@ use aftercommit::Subscription;
 use aftercommit::admin::Operation;
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::inbox::failures::State;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -15,13 +16,12 @@ use super::{PROGRESS_INTERVAL, RETRY_ADVICE, store_failed, unread};
 use crate::args::{DeadLetterArgs, MoveArgs};
 use crate::consumer::known;
 use crate::database::{Database, Purpose};
-use crate::error::CliError;
 use crate::interrupt::unless_stopped;
 use crate::{audit, exit, output};
 
-pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     const MISSING: &str = "retrying message not found; `aftercommit dlq list --state retrying` lists them";
-    let (filter, usage) = (args.letters.filter(), |what: &str| Err(CliError::Usage(what.to_owned())));
+    let (filter, usage) = (args.letters.filter(), |what: &str| Err(CommandError::Usage(what.to_owned())));
     if !target.is_database {
         return usage(
             "only a retry in a database can be dead-lettered; pass --database URL and --failures database",
@@ -45,7 +45,7 @@ pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> R
     Ok(total.finish(error, target.stop, args.letters.selects_one().then_some(MISSING)))
 }
 
-pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> Result<u8, CliError> {
+pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> Result<u8, CommandError> {
     const MISSING: &str =
         "this consumer has no stored message from that source; check --consumer and --source";
     let (url, config) = args.connection.resolve()?;
@@ -55,7 +55,7 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
     let (from, to) =
         (Subscription::new(consumer, source)?, Subscription::new(consumer, args.to.as_str())?.source);
     if source == to {
-        return Err(CliError::Usage(
+        return Err(CommandError::Usage(
             "--source and --to are the same; pass the new source as --to".to_owned(),
         ));
     }
@@ -105,9 +105,11 @@ impl Total {
     /// Prints the result, and returns the exit code. `missing` is the error if nothing was changed.
     fn finish(self, error: Option<StoreError>, stop: &CancellationToken, missing: Option<&str>) -> u8 {
         let error = match error {
-            Some(error) if error.fault() == Fault::Refused => Some(CliError::new(error, Some(RETRY_ADVICE))),
+            Some(error) if error.fault() == Fault::Refused => {
+                Some(CommandError::new(error, Some(RETRY_ADVICE)))
+            }
             Some(error) => Some(store_failed(error)),
-            None => stop.is_cancelled().then_some(CliError::Interrupted),
+            None => stop.is_cancelled().then_some(CommandError::Interrupted),
         };
         let missing = missing.filter(|_| error.is_none() && self.count == 0);
         let code = error.as_ref().map_or(missing.map_or(exit::OK, |_| exit::FAILED), exit::code);

@@ -8,13 +8,13 @@ use aftercommit::inbox::deployment::Deployment;
 use aftercommit::inbox::failures::{Query, State};
 use aftercommit::inbox::letters::{DeadLetterFilter, DeadLetters};
 use aftercommit::{RetryPolicy, Subscription};
+use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{LettersArgs, url};
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
-use crate::error::CliError;
 use crate::interrupt::unless_stopped;
 
 pub(super) const LABEL: DatabaseLabel =
@@ -30,7 +30,10 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) async fn new(args: &'a LettersArgs, stop: &'a CancellationToken) -> Result<Self, CliError> {
+    pub(super) async fn new(
+        args: &'a LettersArgs,
+        stop: &'a CancellationToken,
+    ) -> Result<Self, CommandError> {
         let config = args.connection.load()?;
         let mut target = Self { args, stop, is_database: false, config, recorded: Vec::new() };
         if target.config.is_none()
@@ -44,7 +47,7 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    fn choose_storage(&self) -> Result<FailureStorage, CliError> {
+    fn choose_storage(&self) -> Result<FailureStorage, CommandError> {
         let args = self.args;
         if let Some(storage) = args.failures.or_else(|| Some(self.config.as_ref()?.first().failures)) {
             return Ok(storage);
@@ -104,11 +107,11 @@ impl<'a> Target<'a> {
         query
     }
 
-    pub(super) fn database_url(&self) -> Result<Option<String>, CliError> {
+    pub(super) fn database_url(&self) -> Result<Option<String>, CommandError> {
         database_url(self.args.connection.database.as_deref(), self.config.as_ref())
     }
 
-    pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CliError> {
+    pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CommandError> {
         let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
         let database =
             self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await?;
@@ -120,8 +123,8 @@ impl<'a> Target<'a> {
     pub(super) async fn with_admin<T>(
         &self,
         purpose: Purpose,
-        operation: impl AsyncFnOnce(Admin) -> Result<T, CliError>,
-    ) -> Result<T, CliError> {
+        operation: impl AsyncFnOnce(Admin) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
         let database = self.open_database(purpose).await?;
         let done = async { operation(database.admin()?).await }.await;
         database.close().await;
@@ -130,20 +133,20 @@ impl<'a> Target<'a> {
 
     pub(super) async fn wait_for_database<T>(
         &self,
-        operation: impl Future<Output = Result<T, CliError>>,
-    ) -> Result<T, CliError> {
+        operation: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
         unless_stopped(self.stop, "the database", operation).await
     }
 
     pub(super) async fn wait_for_broker<T>(
         &self,
-        operation: impl Future<Output = Result<T, CliError>>,
-    ) -> Result<T, CliError> {
+        operation: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
         unless_stopped(self.stop, "the broker", operation).await
     }
 
-    pub(super) async fn open_broker(&self) -> Result<DeadLetters, CliError> {
-        let usage = |what: &str| Err(CliError::Usage(what.to_owned()));
+    pub(super) async fn open_broker(&self) -> Result<DeadLetters, CommandError> {
+        let usage = |what: &str| Err(CommandError::Usage(what.to_owned()));
         let Some(url) = broker_url(self.args.broker.as_deref(), self.config.as_ref())? else {
             return usage(
                 "missing URL; pass --broker URL or set AFTERCOMMIT_BROKER_URL for the dead letters at a broker, and pass --database URL for those in a database",
@@ -165,7 +168,7 @@ impl<'a> Target<'a> {
         let subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
         let connect = async {
             require_queue_file(&url).await?;
-            aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))
+            aftercommit::connect(&url).await.map_err(CommandError::context("failed to connect to the broker"))
         };
         Ok(DeadLetters::new(self.wait_for_broker(connect).await?, subscription)
             .idle_timeout(self.args.wait)

@@ -7,6 +7,7 @@ use std::time::Instant;
 use aftercommit::admin::Operation;
 use aftercommit::inbox::failures::admin::{Detail, Imported};
 use aftercommit::inbox::letters::End;
+use aftercommit_diagnostics::command::CommandError;
 use futures_util::TryStreamExt as _;
 use serde_json::json;
 
@@ -16,10 +17,9 @@ use super::target::Target;
 use super::{PROGRESS_INTERVAL, failed, store_failed};
 use crate::args::TransferArgs;
 use crate::database::Purpose;
-use crate::error::CliError;
 use crate::{audit, exit, output};
 
-pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     let (filter, mut count) = (args.filter(), 0_usize);
     let mut print = |detail: Detail| {
         output::out(json!(detail));
@@ -47,10 +47,10 @@ pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u
     Ok(if scan.end == Some(End::Full) { exit::FAILED } else { exit::OK })
 }
 
-pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
+pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     if args.letters.connection.config.is_some() && !target.is_database {
         let what = "this consumer keeps its failures at the broker, and would not handle imported ones; set failures = \"database\" in its config file first";
-        return Err(CliError::Usage(what.to_owned()));
+        return Err(CommandError::Usage(what.to_owned()));
     }
     let (latest, reported_at) = (RefCell::new(Imported::default()), Cell::new(Instant::now()));
     let progress = |totals: &Imported| {
@@ -73,13 +73,13 @@ pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u
         Ok(recording.run(admin.failures().import(&letters, &filter, target.stop, progress)).await)
     });
     Ok(match imported.await? {
-        Ok(totals) => report(target, &totals, totals.end.is_none().then_some(&CliError::Interrupted)),
+        Ok(totals) => report(target, &totals, totals.end.is_none().then_some(&CommandError::Interrupted)),
         Err(error) => report(target, &latest.take(), Some(&failed(error))),
     })
 }
 
 /// Prints an import's result, and returns the exit code.
-fn report(target: &Target<'_>, totals: &Imported, error: Option<&CliError>) -> u8 {
+fn report(target: &Target<'_>, totals: &Imported, error: Option<&CommandError>) -> u8 {
     let Imported { imported, duplicates, end, complete, .. } = *totals;
     let missing = (error.is_none() && target.args.selects_one() && imported + duplicates == 0)
         .then_some(missing(complete));

@@ -2,14 +2,14 @@
 
 use aftercommit::admin::doctor::{OTHER_ROLE_FIX, Uses};
 use aftercommit::core::{Finding, Severity};
+use aftercommit_diagnostics::command::CommandError;
 
 use super::Subject;
-use crate::consume::check_statements;
+use crate::consume;
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
-use crate::error::CliError;
 
-pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CliError> {
+pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CommandError> {
     let Subject { store, config, .. } = subject;
     let for_config = config.as_ref().map(|config| store.for_statements(config));
     let database =
@@ -17,7 +17,7 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
             .await?;
     let findings = findings(&database, subject).await;
     let prepared = match config {
-        Some(config) => check_statements(&database, config).await,
+        Some(config) => consume::check(&database, config).await.map(drop),
         None => Ok(()),
     };
     let is_operator = subject.may_be_operator && prepared.is_err() && !database.admin()?.can_consume().await;
@@ -27,10 +27,10 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
         Err(error) if is_operator => {
             findings.push(Finding::unchecked("the config file", error.to_string(), OTHER_ROLE_FIX))
         }
-        Err(CliError::InvalidLine(what)) => {
+        Err(CommandError::InvalidLine(what)) => {
             findings.push(Finding::refuse("the config file", what, "correct that line"))
         }
-        Err(CliError::Usage(what)) => {
+        Err(CommandError::Usage(what)) => {
             findings.push(Finding::refuse("the config file", what, "correct the table or the config file"))
         }
         other => other?,
@@ -38,7 +38,7 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
     Ok(findings)
 }
 
-async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>, CliError> {
+async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>, CommandError> {
     let (admin, mut uses) = (database.admin()?, Uses::default());
     // Only a named consumer is known to start with this role.
     if subject.is_named {
@@ -48,7 +48,7 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
     }
     (uses.skips_outbox, uses.may_be_operator) = (subject.config.is_some(), subject.may_be_operator);
     let mut findings =
-        admin.inbox().diagnose().await.map_err(CliError::context("failed to check the database"))?;
+        admin.inbox().diagnose().await.map_err(CommandError::context("failed to check the database"))?;
     // Without a server, the settings belong to each connection, and aftercommit sets them.
     if let Some([what, fix]) = database.backend().facts().failover {
         if subject.store.allow_unsafe_commit {
@@ -65,7 +65,7 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
     {
         let (place, what) = ("the mirror's state", error.to_string());
         findings.push(if error.is_retryable() {
-            return Err(CliError::context("failed to check the database")(error));
+            return Err(CommandError::context("failed to check the database")(error));
         } else if subject.may_be_operator && !admin.can_consume().await {
             Finding::unchecked(place, what, OTHER_ROLE_FIX)
         } else {

@@ -2,9 +2,9 @@
 
 use aftercommit::admin::doctor::Level;
 use aftercommit::core::{Finding, inert};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 
-use crate::error::CliError;
 use crate::{exit, output};
 
 #[derive(Clone, Copy)]
@@ -51,11 +51,11 @@ impl Report {
     pub(super) fn add_result(
         &mut self,
         area: Area,
-        checked: Result<Vec<Finding>, CliError>,
-    ) -> Result<(), CliError> {
+        checked: Result<Vec<Finding>, CommandError>,
+    ) -> Result<(), CommandError> {
         match checked {
             Ok(findings) => self.add(area, findings),
-            Err(CliError::Failed { message, advice, .. }) => {
+            Err(CommandError::Failed { message, advice, .. }) => {
                 self.is_incomplete = true;
                 self.add(area, [Finding::unseen(format!("the {}", area.name()), message, advice)]);
             }

@@ -3,12 +3,12 @@
 use aftercommit::core::dead_letter::readable;
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::{InboxEntry, InboxFilter};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::read;
 use crate::args::inbox::ListArgs;
-use crate::error::CliError;
 use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
@@ -16,7 +16,7 @@ pub(super) async fn list(
     args: &ListArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let mut filter = InboxFilter::default();
     filter.consumer = args.records.consumer().map(str::to_owned);
     (filter.state, filter.older_than, filter.newer_than) =

@@ -3,16 +3,20 @@
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::control::InstanceState;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::error::failed;
 use crate::args::inbox::ForgetArgs;
-use crate::error::CliError;
 use crate::table::printable;
 use crate::{audit, exit, output};
 
-pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
+pub(super) async fn run(
+    args: &ForgetArgs,
+    admin: &Admin,
+    stop: &CancellationToken,
+) -> Result<u8, CommandError> {
     let (store, consumer) =
         (admin.progress(), ConsumerName::new(args.records.consumer().unwrap_or_default())?);
     let sources = store.sources(&consumer).await.map_err(failed)?;
@@ -31,14 +35,14 @@ pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationTok
     let mut records =
         Vec::from_iter(reports.deployments.iter().flatten().filter(|it| is_own(&it.consumer, &it.source)));
     if selected.is_empty() && !has_heartbeats && records.is_empty() {
-        return Err(CliError::Usage(format!(
+        return Err(CommandError::Usage(format!(
             "consumer {name} has no source {source}; `inbox stats` lists its sources"
         )));
     }
     selected.retain(|it| args.force || !it.is_active);
     if selected.is_empty() && is_in_use && !args.force {
         let advice = "stop its instances first; if they were killed or have just stopped, pass --force";
-        return Err(CliError::failed(
+        return Err(CommandError::failed(
             format!("an instance of {name} may still be consuming {source}"),
             advice,
         ));
@@ -78,7 +82,7 @@ pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationTok
                 }
             }
         }
-        Ok::<_, CliError>(())
+        Ok::<_, CommandError>(())
     };
     recording.run(forget).await?;
     let brokers = Vec::from_iter(selected.iter().map(|it| printable(&it.broker)));

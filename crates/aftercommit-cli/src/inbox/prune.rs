@@ -6,6 +6,7 @@ use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::admin::Summary;
 use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned, SourceProgress};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -14,13 +15,16 @@ use super::error::failed;
 use super::read;
 use crate::args::format_duration;
 use crate::args::inbox::PruneArgs;
-use crate::error::CliError;
 use crate::table::{at, or_dash, printable, to_the_second};
 use crate::{audit, exit, output};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(args: &PruneArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
+pub(super) async fn run(
+    args: &PruneArgs,
+    admin: &Admin,
+    stop: &CancellationToken,
+) -> Result<u8, CommandError> {
     let summaries = read(stop, admin.inbox().retention_states(args.records.consumer())).await?;
     if summaries.is_empty() {
         output::err("no inbox records");
@@ -57,7 +61,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&mut self, admin: &Admin, stop: &CancellationToken) -> Result<(), CliError> {
+    async fn run(&mut self, admin: &Admin, stop: &CancellationToken) -> Result<(), CommandError> {
         let Some(cutoff) = self.cutoff else { return Ok(()) };
         let mut prune = Prune::new(ConsumerName::new(&self.summary.consumer)?, cutoff);
         (prune.archive, prune.dry_run) = (self.archives(), self.args.dry_run);
@@ -80,7 +84,7 @@ impl Job<'_> {
                 .inspect(|pruned| recording.set_changed(pruned.records))
         };
         self.pruned = recording.run(run).await.map_err(failed)?;
-        if stop.is_cancelled() { Err(CliError::Interrupted) } else { Ok(()) }
+        if stop.is_cancelled() { Err(CommandError::Interrupted) } else { Ok(()) }
     }
 
     const fn archives(&self) -> bool {

@@ -5,17 +5,21 @@ use aftercommit::core::Fault;
 use aftercommit::inbox::admin::{InboxEntry, State};
 use aftercommit::inbox::failures;
 use aftercommit::inbox::failures::admin::Detail;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{entries, read};
 use crate::args::inbox::ShowArgs;
 use crate::dlq::format::history_fields;
-use crate::error::CliError;
 use crate::table::{at, printable};
 use crate::{exit, output};
 
-pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
+pub(super) async fn run(
+    args: &ShowArgs,
+    admin: &Admin,
+    stop: &CancellationToken,
+) -> Result<u8, CommandError> {
     let (consumer, id) = (args.records.consumer(), args.id());
     let stored = async {
         match admin.failures().exists().await {

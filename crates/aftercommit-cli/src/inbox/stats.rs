@@ -2,6 +2,7 @@
 
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::Summary;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -9,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 use super::read;
 use crate::args::inbox::RecordsArgs;
 use crate::args::{format_age, format_duration};
-use crate::error::CliError;
 use crate::table::{aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(
     args: &RecordsArgs,
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let summaries = read(stop, inbox.stats(args.consumer())).await?;
     if args.json {
         output::out(json!({ "consumers": Value::from_iter(summaries.iter().map(object)) }));

@@ -1,6 +1,9 @@
 //! Writes the config file of a mirror.
 
 use aftercommit::Message;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::Decoder;
+use aftercommit_mirror::{Mirror, Parser};
 use serde_json::Value;
 
 use super::columns::Table;
@@ -8,10 +11,6 @@ use super::fields::normalized;
 use super::text::{connection, quoted};
 use crate::args::InitArgs;
 use crate::database::Database;
-use crate::error::CliError;
-use crate::mapping::Decoder;
-use crate::mirror::event::Parser;
-use crate::mirror::{self, Mirror};
 use crate::samples::{Sample, is_avro_json};
 
 /// What the samples show about the topic.
@@ -106,7 +105,7 @@ pub(super) async fn config(
     table: &Table,
     samples: &[Sample],
     format: &Format,
-) -> Result<(String, Vec<String>), CliError> {
+) -> Result<(String, Vec<String>), CommandError> {
     let mirror = format.mirror(&args.table, table);
     // A sample is text, so nothing is decompressed.
     let parser = Parser::new(Decoder::new(0));
@@ -120,7 +119,7 @@ pub(super) async fn config(
             Err(reason) => warnings.push(format!("line {} would be dead-lettered: {reason}", sample.line)),
         }
     }
-    warnings.extend(mirror::review(database, &mirror, &events).await?);
+    warnings.extend(database.for_mirrors().review(&mirror, &events).await?);
     Ok((text(args, &mirror, format), warnings))
 }
 

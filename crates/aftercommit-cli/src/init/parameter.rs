@@ -1,13 +1,13 @@
 //! Chooses the type of a column's parameter.
 
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_mapping::schema::{Type, logical_type};
+use aftercommit_mapping::time_with_offset;
 use serde_json::Value;
 
 use super::columns::Column;
 use super::fields::Field;
 use super::unit;
-use crate::mapping::schema::{Type, logical_type};
-use crate::mapping::time_with_offset;
 
 /// A column that the statements write.
 pub(super) struct Parameter<'a> {

@@ -2,6 +2,8 @@
 
 use aftercommit_diagnostics::DatabaseKind;
 
+use aftercommit_statements::{mysql_error, other_row_error};
+
 use super::columns::Table;
 use super::parameter::Parameter;
 
@@ -48,16 +50,6 @@ fn on_duplicate_key(parameters: &[Parameter<'_>], keys: &[&Parameter<'_>]) -> Ve
     lines
 }
 
-/// An expression that fails in MySQL's strict mode, with the text in the error. Only stored code may use SIGNAL.
-fn error(text: &str) -> String {
-    format!("CAST({text} AS SIGNED)")
-}
-
-/// The expression that fails an upsert which has matched the wrong row. NULL would not, because AUTO_INCREMENT takes it as 0.
-pub(crate) fn other_row_error(key: &str) -> String {
-    error(&format!("CONCAT('a unique key matches the other row ', {key})"))
-}
-
 fn value(Parameter { column, name, .. }: &Parameter<'_>) -> String {
     if column.data_type.ends_with("[]") {
         // A cast to a length would truncate.
@@ -66,7 +58,7 @@ fn value(Parameter { column, name, .. }: &Parameter<'_>) -> String {
             "CASE WHEN :{name} IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(:{name}))::{array} END"
         )
     } else if column.is_auto_increment {
-        format!("IF(:{name}, :{name}, {})", error("'AUTO_INCREMENT would replace 0'"))
+        format!("IF(:{name}, :{name}, {})", mysql_error("'AUTO_INCREMENT would replace 0'"))
     } else {
         format!(":{name}")
     }

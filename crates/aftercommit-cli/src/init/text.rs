@@ -1,5 +1,6 @@
 //! Writes a config file that has SQL, with a comment on each choice.
 
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::Value;
 
 use super::columns::Table;
@@ -7,7 +8,6 @@ use super::fields::{Field, Fields};
 use super::parameter::Parameter;
 use super::statement;
 use crate::args::InitArgs;
-use crate::error::CliError;
 
 const SETTINGS: &str = "
 # Retries and dead letters are kept in the database; `aftercommit dlq list --config FILE` shows them.
@@ -23,7 +23,7 @@ pub(super) fn config(
     args: &InitArgs,
     table: &Table,
     fields: &Fields,
-) -> Result<(String, Vec<String>), CliError> {
+) -> Result<(String, Vec<String>), CommandError> {
     let row = fields.row(table);
     let (mut parameters, mut omitted, mut warnings) = (Vec::<Parameter<'_>>::new(), Vec::new(), Vec::new());
     for column in table.columns.iter().filter(|column| !column.is_identity) {
@@ -53,7 +53,7 @@ pub(super) fn config(
     }
     if parameters.len() == warnings.len() {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.quoted.as_str())).join(", ");
-        return Err(CliError::Usage(format!(
+        return Err(CommandError::Usage(format!(
             "no field of the sample is named like a column of {} ({columns}); check --sample and --table",
             table.name
         )));

@@ -1,7 +1,8 @@
 //! Guesses the unit of a date or time that is sent as a number, without a schema.
 
+use aftercommit_mapping::guess::{MILLIS_PER_DAY, shows_unit};
+
 use super::columns::Column;
-use crate::mapping::guess::{MILLIS_PER_DAY, shows_unit};
 
 const EPOCHS: [(&str, u8); 4] =
     [("epoch_seconds", 0), ("epoch_millis", 3), ("epoch_micros", 6), ("epoch_nanos", 9)];

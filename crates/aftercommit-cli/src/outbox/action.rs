@@ -2,6 +2,7 @@
 
 use aftercommit::admin::{Admin, EventAction, Operation};
 use aftercommit::outbox::admin::{Batch, OutboxFilter, Status};
+use aftercommit_diagnostics::command::CommandError;
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
@@ -9,7 +10,6 @@ use super::report::Report;
 use super::scheduled::{Found, find};
 use super::{NOT_FOUND, failed};
 use crate::args::outbox::ActionArgs;
-use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
 use crate::{audit, shell};
 
@@ -19,7 +19,7 @@ pub(super) async fn run(
     filter: OutboxFilter,
     admin: &Admin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let mut report =
         Report::new(args, if action == EventAction::DiscardPending { EventAction::Discard } else { action });
     let mut pending = filter.clone();
@@ -30,7 +30,7 @@ pub(super) async fn run(
         recording.run(admin.change_events(action, batch, &recording, |entry| report.done(entry))).await;
     let done = done
         .map_err(failed)
-        .and_then(|is_complete| if is_complete { Ok(()) } else { Err(CliError::Interrupted) });
+        .and_then(|is_complete| if is_complete { Ok(()) } else { Err(CommandError::Interrupted) });
     let skip_reason = match &args.filter.id {
         Some(id) if done.is_ok() && report.is_empty() => {
             Some(reason(action, args, find(admin.outbox(), id).await.map_err(failed)?))

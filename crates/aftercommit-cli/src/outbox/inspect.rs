@@ -2,6 +2,7 @@
 
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Group, OutboxEntry, OutboxFilter, Status};
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -9,7 +10,6 @@ use super::scheduled::{Found, find, optional};
 use super::{NOT_FOUND, failed, format, unless_stopped};
 use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
-use crate::error::CliError;
 use crate::table::aligned;
 use crate::{exit, message, output, shell};
 
@@ -18,7 +18,7 @@ pub(super) async fn list(
     filter: &OutboxFilter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     // One more shows whether the list is complete.
     let limit = args.limit.saturating_add(1);
     let list = if args.scheduled { outbox.list_scheduled(filter, limit) } else { outbox.list(filter, limit) };
@@ -80,7 +80,7 @@ pub(super) async fn show(
     args: &ShowArgs,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let query = async { find(outbox, &args.id).await.map_err(failed) };
     let Some(Found { entry, message, is_scheduled }) = unless_stopped(stop, query).await? else {
         const CAUSES: &str = "it was published and deleted after its retention, or discarded or cancelled (see `aftercommit audit --id ID`), \
@@ -109,7 +109,7 @@ pub(super) async fn stats(
     filter: &OutboxFilter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
-) -> Result<u8, CliError> {
+) -> Result<u8, CommandError> {
     let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
     let scheduled = match filter.status {
         Some(_) => Some(Vec::new()),

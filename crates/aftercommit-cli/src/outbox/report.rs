@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use aftercommit::admin::EventAction;
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::OutboxEntry;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
 use crate::args::outbox::ActionArgs;
-use crate::error::CliError;
 use crate::outbox::format;
 use crate::{exit, output, shell};
 
@@ -105,7 +105,7 @@ impl<'a> Report<'a> {
     }
 
     /// Prints the result and returns the exit code. `skip_reason` is why the event named by `--id` was not changed.
-    pub(super) fn finish(self, error: Option<&CliError>, skip_reason: Option<String>) -> u8 {
+    pub(super) fn finish(self, error: Option<&CommandError>, skip_reason: Option<String>) -> u8 {
         let code = match (error, &skip_reason) {
             (Some(error), _) => exit::code(error),
             (None, Some(_)) => exit::FAILED,
@@ -120,8 +120,8 @@ impl<'a> Report<'a> {
                 "aggregatesAhead": self.unblocked.len(),
                 "skippedPending": self.skipped_pending,
                 "end": is_at_limit.then_some("limit"),
-                "error": error.map(CliError::to_string).or(skip_reason),
-                "remedy": error.and_then(CliError::advice),
+                "error": error.map(CommandError::to_string).or(skip_reason),
+                "remedy": error.and_then(CommandError::advice),
                 "exitCode": code,
             }));
         } else {

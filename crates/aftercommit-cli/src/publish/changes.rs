@@ -1,10 +1,10 @@
 //! Turns the lines for a mirror into change events.
 
 use aftercommit::Message;
+use aftercommit_mapping::Decoder;
+use aftercommit_mirror::Parser;
 use sha2::{Digest as _, Sha256};
 
-use crate::mapping::Decoder;
-use crate::mirror::event::Parser;
 use crate::samples::is_avro_json;
 
 /// One pass over the input.

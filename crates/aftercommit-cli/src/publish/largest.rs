@@ -4,9 +4,8 @@ use std::path::Path;
 
 use aftercommit::core::inert;
 use aftercommit::{Destination, Message, Outgoing, Publisher};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
-
-use crate::error::CliError;
 
 pub(super) const FIX: &str = "shorten or remove the line, or raise the limit";
 
@@ -41,10 +40,10 @@ impl Largest {
         file: &Path,
         publisher: &dyn Publisher,
         to: &Destination,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), CommandError> {
         for Line { number, message, .. } in [self.body, self.whole].into_iter().flatten() {
             publisher.check_size(&Outgoing::new(to.clone(), message)).await.map_err(|error| {
-                CliError::InvalidLine(format!(
+                CommandError::InvalidLine(format!(
                     "{}:{number}: {}; {FIX}",
                     file.display(),
                     inert(describe(&error))

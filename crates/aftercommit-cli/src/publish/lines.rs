@@ -5,9 +5,9 @@ use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
 use std::path::Path;
 
 use aftercommit::core::inert;
+use aftercommit_diagnostics::command::CommandError;
 
 use super::utf16::Utf16;
-use crate::error::CliError;
 use crate::output;
 
 /// No broker accepts more by default, so a longer line is not read into memory.
@@ -22,7 +22,7 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn open(file: Option<&Path>) -> Result<Self, CliError> {
+    pub(super) fn open(file: Option<&Path>) -> Result<Self, CommandError> {
         let Some(path) = file else {
             if io::stdin().is_terminal() {
                 output::err("reading one JSON value per line from standard input; press Ctrl-D to finish");
@@ -41,12 +41,13 @@ impl Input {
     pub(super) fn for_each(
         self,
         mut each: impl FnMut(u64, &[u8]) -> Result<bool, String>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), CommandError> {
         let Self { name, reader } = self;
         let mut reader = as_utf8(reader).map_err(|error| unreadable(&name, &error))?;
         let mut line = Vec::new();
         for number in 1.. {
-            let invalid = |what: String| CliError::InvalidLine(format!("{name}:{number}: {}", inert(what)));
+            let invalid =
+                |what: String| CommandError::InvalidLine(format!("{name}:{number}: {}", inert(what)));
             line.clear();
             let length = (&mut reader)
                 .take(MAX_LINE)
@@ -78,8 +79,8 @@ fn as_utf8(mut reader: Box<dyn BufRead + Send>) -> io::Result<Box<dyn BufRead + 
     Ok(Box::new(BufReader::new(Utf16::new(reader, unit))))
 }
 
-fn unreadable(name: &str, error: &io::Error) -> CliError {
-    CliError::Usage(format!("failed to read {name}: {error}"))
+fn unreadable(name: &str, error: &io::Error) -> CommandError {
+    CommandError::Usage(format!("failed to read {name}: {error}"))
 }
 
 #[cfg(test)]

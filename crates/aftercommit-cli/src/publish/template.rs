@@ -2,13 +2,15 @@
 
 use aftercommit::core::{Headers, MessageId, Origin};
 use aftercommit::{Destination, IdSource, Message};
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping;
+use aftercommit_mapping::json::{Document, Pointer};
+use aftercommit_mapping::{Decoder, ReusedIds};
+use aftercommit_statements::Mapping;
 
 use super::changes::Changes;
 use crate::args::PublishArgs;
 use crate::config::Config;
-use crate::error::CliError;
-use crate::json::{Document, Pointer};
-use crate::mapping::{self, Decoder, Mapping, ReusedIds};
 use crate::{output, samples};
 
 /// Where the fields of each message come from.
@@ -43,7 +45,7 @@ impl Template {
         args: &PublishArgs,
         config: Option<&Config>,
         to: &Destination,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, CommandError> {
         // With --exchange, --to names no source.
         let is_mirrored = |config: &&Config| {
             config.mapping.routes.is_empty()
@@ -60,13 +62,13 @@ impl Template {
             // Neither choice is a safe default: one can apply a line twice, and the other can skip it.
             (_, None | Some(mapping::Id::Library(IdSource::Native))) => {
                 let fix = "pass --id with the field that identifies a message, such as --id /orderId, or --random-ids";
-                return Err(CliError::Usage(format!("the messages need ids; {fix}")));
+                return Err(CommandError::Usage(format!("the messages need ids; {fix}")));
             }
             (_, Some(_)) => Id::Mapped,
         };
         let event_type = match &args.event_type {
             Some(text) if text.starts_with('/') => Some(EventType::Field(
-                Pointer::parse(text).map_err(|what| CliError::Usage(format!("--type: {what}")))?,
+                Pointer::parse(text).map_err(|what| CommandError::Usage(format!("--type: {what}")))?,
             )),
             name => name.clone().map(EventType::Fixed),
         };
@@ -142,7 +144,7 @@ fn apply(mapping: &Mapping, message: &mut Message) -> Result<Result<MessageId, S
 }
 
 /// Refuses an option that the config file's consumer would ignore.
-fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CliError> {
+fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CommandError> {
     let sets_id = args.id.is_some() || args.random_ids;
     let (key, options) = if sets_id && mapping.id != mapping::Id::Library(IdSource::Native) {
         ("id", "--id and --random-ids")
@@ -151,19 +153,19 @@ fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CliError
     } else {
         return Ok(());
     };
-    Err(CliError::Usage(format!(
+    Err(CommandError::Usage(format!(
         "the config file sets `{key}`, so its consumer would ignore {options}; remove one of them"
     )))
 }
 
 /// Refuses a type for which the consumer has no table, if that is known before reading the lines.
-fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), CliError> {
+fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), CommandError> {
     let is_in_message =
         mapping.event_type.is_some() || mapping.id == mapping::Id::Library(IdSource::CloudEvents);
     match event_type {
         Some(EventType::Fixed(name)) => {
             let route =
-                mapping.route(Some(name)).map_err(|error| CliError::Usage(format!("--type: {error}")))?;
+                mapping.route(Some(name)).map_err(|error| CommandError::Usage(format!("--type: {error}")))?;
             if !mapping.names(Some(name)) && mapping.routes[route].statements.is_empty() {
                 output::warn(format!(
                     "warning: only [on.\"*\"] takes the type {name}, and it has no statements"
@@ -173,7 +175,7 @@ fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), C
         }
         None if !is_in_message && mapping.route(None).is_err() => {
             let fix = "pass --type with a name or a JSON pointer, or set `type` in the config file";
-            Err(CliError::Usage(format!("the config file's consumer needs an event type; {fix}")))
+            Err(CommandError::Usage(format!("the config file's consumer needs an event type; {fix}")))
         }
         _ => Ok(()),
     }

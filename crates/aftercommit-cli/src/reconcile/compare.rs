@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
+use aftercommit_diagnostics::command::CommandError;
+
 use super::keys::{Key, Keys};
-use crate::error::CliError;
 
 /// The keys with one kind of difference.
 #[derive(Default)]
@@ -68,7 +69,7 @@ pub(super) async fn compare(
     left: &mut Keys<'_>,
     right: &mut Keys<'_>,
     findings: &mut Findings,
-) -> Result<(), CliError> {
+) -> Result<(), CommandError> {
     let (mut left_key, mut right_key) = (left.next().await?, right.next().await?);
     loop {
         let order = match (&left_key, &right_key) {

@@ -7,13 +7,13 @@ use aftercommit::sql::sqlx::database::HasStatementCache;
 use aftercommit::sql::sqlx::{
     self, AssertSqlSafe, Connection, Executor, FromRow, IntoArguments, SqlSafeStr, Statement,
 };
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
 use crate::args::StoreArgs;
 use crate::database::{Database, Purpose, with_store};
-use crate::error::CliError;
 
 const QUERY_ADVICE: &str =
     "pass a valid one-column query for this database, such as \"SELECT id FROM orders\"";
@@ -47,18 +47,20 @@ pub(super) struct Keys<'c> {
 
 impl KeyQuery {
     /// `option` names the option that supplied the query, for errors.
-    pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CliError> {
+    pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CommandError> {
         let query = query.trim().trim_end_matches(';');
         let what = format!("failed to open the database for {option}");
         // As a store, for the same handling of hosts and poolers.
         let opened = Database::connect(Purpose::Operator, url, &StoreArgs::default()).await?;
-        let database = opened.map_err(CliError::context(&*what))?;
+        let database = opened.map_err(CommandError::context(&*what))?;
         let (connection, key) = (read_only(&database).await, database.backend().facts().key_bytes);
         database.close().await;
-        let mut connection = connection.map_err(CliError::context(what))?;
+        let mut connection = connection.map_err(CommandError::context(what))?;
         let columns = connection.columns(query).await.map_err(query_error(option))?;
         if columns != 1 {
-            return Err(CliError::Usage(format!("{option}: the query has {columns} columns; expected one")));
+            return Err(CommandError::Usage(format!(
+                "{option}: the query has {columns} columns; expected one"
+            )));
         }
         // Sorted by the keys' bytes, an order that all databases share. The newline keeps a trailing `--` comment from
         // swallowing the closing bracket.
@@ -83,7 +85,7 @@ impl Keys<'_> {
         Rc::clone(&self.read)
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<Key>, CliError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Key>, CommandError> {
         let first = match self.next.take() {
             Some(first) => Some(first),
             None => self.row().await?,
@@ -100,7 +102,7 @@ impl Keys<'_> {
         Ok(Some(Key { bytes, times }))
     }
 
-    async fn row(&mut self) -> Result<Option<Vec<u8>>, CliError> {
+    async fn row(&mut self) -> Result<Option<Vec<u8>>, CommandError> {
         while let Some(row) = self.rows.try_next().await.map_err(query_error(self.option))? {
             self.read.set(self.read.get() + 1);
             // The driver does not yield while rows are available, which would starve progress output and signal
@@ -157,6 +159,6 @@ where
     }
 }
 
-fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
-    CliError::context_or(format!("failed to run the query in {option}"), QUERY_ADVICE)
+fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CommandError {
+    CommandError::context_or(format!("failed to run the query in {option}"), QUERY_ADVICE)
 }

@@ -3,11 +3,11 @@
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{OutboxEntry, OutboxFilter, Status};
+use aftercommit_diagnostics::command::CommandError;
 
 use super::compare::Findings;
 use crate::args::StoreArgs;
 use crate::database::{Database, DatabaseLabel};
-use crate::error::CliError;
 use crate::output;
 use crate::relay::TABLES_ADVICE;
 
@@ -33,10 +33,10 @@ pub(super) async fn inspect(url: &str, store: &StoreArgs, findings: &Findings) -
         reasons.map_err(|error| match error.fault() {
             // A missing outbox is an error only if an option named one.
             Fault::Schema if store.schema.is_none() && store.table_prefix.is_none() => None,
-            _ => Some(CliError::context("failed to query the first database's outbox")(error)),
+            _ => Some(CommandError::context("failed to query the first database's outbox")(error)),
         })
     };
-    result.await.unwrap_or_else(|error: Option<CliError>| {
+    result.await.unwrap_or_else(|error: Option<CommandError>| {
         if let Some(error) = error {
             output::err(error);
         }

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
@@ -11,7 +12,6 @@ use ureq::Agent;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::Variable;
-use crate::error::CliError;
 use crate::output;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(endpoint: &Variable) -> Result<Self, CliError> {
+    pub(super) fn new(endpoint: &Variable) -> Result<Self, CommandError> {
         let millis = Variable::of_exporter("TIMEOUT").and_then(|timeout| timeout.value.parse::<u32>().ok());
         let timeout = millis.filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()));
         let config = Agent::config_builder()
@@ -84,9 +84,11 @@ impl std::fmt::Debug for Client {
 }
 
 #[cfg(feature = "otel-tls")]
-fn read_roots(Variable { name, value: path }: &Variable) -> Result<RootCerts, CliError> {
+fn read_roots(Variable { name, value: path }: &Variable) -> Result<RootCerts, CommandError> {
     let invalid = |why: String| {
-        CliError::Usage(format!("failed to read {path}: {why}; set {name} to a PEM file of CA certificates"))
+        CommandError::Usage(format!(
+            "failed to read {path}: {why}; set {name} to a PEM file of CA certificates"
+        ))
     };
     let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
     let certificates: Vec<_> = parse_pem(&pem)

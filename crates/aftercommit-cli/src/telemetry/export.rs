@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use opentelemetry::Key;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _};
@@ -16,7 +17,6 @@ use ureq::http::Uri;
 
 use super::Variable;
 use super::client::Client;
-use crate::error::CliError;
 use crate::output;
 
 const NAME: &str = "aftercommit";
@@ -29,19 +29,19 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Exporter(SdkTracerProvider);
 
 impl Exporter {
-    pub(super) fn start(endpoint: &Variable) -> Result<Self, CliError> {
+    pub(super) fn start(endpoint: &Variable) -> Result<Self, CommandError> {
         check_protocol()?;
         // The exporter's own error would quote the URL, which can hold a password.
         let invalid = || {
             let name = &endpoint.name;
-            CliError::Usage(format!("{name} is not an HTTP URL; use, for example, http://localhost:4318"))
+            CommandError::Usage(format!("{name} is not an HTTP URL; use, for example, http://localhost:4318"))
         };
         let uri: Uri = endpoint.value.parse().map_err(|_| invalid())?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) {
             return Err(invalid());
         }
         if uri.scheme_str() == Some("https") && !cfg!(feature = "otel-tls") {
-            return Err(CliError::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "{} needs HTTPS; reinstall or rebuild aftercommit-cli with `--features otel-tls`",
                 endpoint.name
             )));
@@ -74,9 +74,9 @@ impl Exporter {
     }
 }
 
-fn check_protocol() -> Result<(), CliError> {
+fn check_protocol() -> Result<(), CommandError> {
     match Variable::of_exporter("PROTOCOL") {
-        Some(protocol) if !protocol.is("http/protobuf") => Err(CliError::Usage(format!(
+        Some(protocol) if !protocol.is("http/protobuf") => Err(CommandError::Usage(format!(
             "{} is {:?}, but spans can be exported only as http/protobuf; set it to that and use the collector's HTTP port \
              (usually 4318), or set OTEL_SDK_DISABLED=true",
             protocol.name, protocol.value

@@ -9,23 +9,29 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 /// The characters that JSON allows between tokens.
-pub(crate) const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
+pub const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
-#[derive(Default)]
-pub(crate) struct Object<'a> {
+/// A JSON object whose members stay text.
+#[derive(Debug, Default)]
+pub struct Object<'a> {
     /// In their order, borrowed from the text.
-    pub(crate) members: Vec<(Cow<'a, str>, &'a str)>,
+    pub members: Vec<(Cow<'a, str>, &'a str)>,
     /// The values that are parsed already, with their text.
     children: Vec<(&'a str, Self)>,
 }
 
 impl<'a> Object<'a> {
-    pub(crate) fn parse(json: &'a str) -> Result<Self, serde_json::Error> {
+    /// Finds the members.
+    ///
+    /// # Errors
+    ///
+    /// If the text is not an object.
+    pub fn parse(json: &'a str) -> Result<Self, serde_json::Error> {
         Parser { json, parents: &[] as &[&str] }.parse()
     }
 
     /// Also parses the nested objects with these names in the same pass. That changes no result or error.
-    pub(crate) fn parse_with(json: &'a str, parents: &[impl AsRef<str>]) -> Result<Self, serde_json::Error> {
+    pub fn parse_with(json: &'a str, parents: &[impl AsRef<str>]) -> Result<Self, serde_json::Error> {
         // A skipped object may nest deeper than a parsed one, and have names that are not Unicode.
         Parser { json, parents }.parse().or_else(|_| Self::parse(json))
     }
@@ -42,13 +48,14 @@ impl<'a> Object<'a> {
     }
 
     /// Parses the text of a member, unless that has been done.
-    pub(crate) fn take(&mut self, json: &'a str) -> Result<Self, serde_json::Error> {
+    pub fn take(&mut self, json: &'a str) -> Result<Self, serde_json::Error> {
         let index = self.children.iter().position(|child| ptr::eq(child.0, json));
         index.map_or_else(|| Self::parse(json), |index| Ok(self.children.swap_remove(index).1))
     }
 
     /// A member's JSON text; `None` if it is missing or null.
-    pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&'a str> {
         self.members
             .iter()
             .find(|member| member.0 == name)
@@ -56,17 +63,21 @@ impl<'a> Object<'a> {
             .filter(|json| *json != "null")
     }
 
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+    /// A member that is a number.
+    #[must_use]
+    pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.parse().ok()
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<Cow<'a, str>> {
+    /// A member as [`text`].
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<Cow<'a, str>> {
         text(self.get(name)?)
     }
 }
 
 /// The content of a valid JSON string, or a number or boolean as it is written.
-pub(crate) fn text(json: &str) -> Option<Cow<'_, str>> {
+pub fn text(json: &str) -> Option<Cow<'_, str>> {
     match json.strip_prefix('"') {
         Some(_) if json.contains('\\') => serde_json::from_str(json).ok().map(Cow::Owned),
         Some(rest) => rest.strip_suffix('"').map(Cow::Borrowed),
@@ -75,7 +86,7 @@ pub(crate) fn text(json: &str) -> Option<Cow<'_, str>> {
 }
 
 /// The JSON text of each item of an array.
-pub(crate) fn items(json: &str) -> Option<Vec<&str>> {
+pub fn items(json: &str) -> Option<Vec<&str>> {
     Some(serde_json::from_str::<Vec<&RawValue>>(json).ok()?.into_iter().map(RawValue::get).collect())
 }
 

@@ -1,12 +1,12 @@
 //! The type of a value without a schema: what Debezium writes for a column like the copy's, unless the value makes that doubtful.
 
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_mapping::guess::{MILLIS_PER_DAY, shows_unit};
+use aftercommit_mapping::json::object::{Object, text};
+use aftercommit_mapping::schema::{Temporal, Type};
 
 use super::{Context, base64, number, temporal};
-use crate::json::object::{Object, text};
-use crate::mapping::guess::{MILLIS_PER_DAY, shows_unit};
-use crate::mapping::schema::{Temporal, Type};
-use crate::mirror::table::Kind;
+use crate::table::Kind;
 
 const EPOCHS: [(u8, &str); 3] = [(3, "epoch_millis"), (6, "epoch_micros"), (9, "epoch_nanos")];
 

@@ -1,11 +1,11 @@
 //! Restates hstores, geometries and vectors in their database's notation.
 
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_mapping::json::object::{Object, items, text};
 
 use super::{Context, base64};
-use crate::json::object::{Object, items, text};
-use crate::mirror::datum::Datum;
-use crate::mirror::table::Kind;
+use crate::datum::Datum;
+use crate::table::Kind;
 
 /// In the most significant byte of an EWKB type.
 const HAS_SRID: u8 = 0x20;

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use aftercommit_mapping::json::object::{Object, items, text};
 use md5::{Digest as _, Md5};
 
 use super::base64;
-use crate::json::object::{Object, items, text};
-use crate::mirror::datum::Datum;
+use crate::datum::Datum;
 
 pub(super) struct Placeholder<'a> {
     bytes: Cow<'a, [u8]>,

@@ -4,14 +4,15 @@
 
 use std::collections::BTreeMap;
 
+use aftercommit_mapping::json::object::{Object, items, text};
+use aftercommit_mapping::schema::Temporal;
+use aftercommit_mapping::{NANOS_PER_DAY, nanoseconds};
+
 use super::temporal::{self, SECOND};
 use super::{MAX_DEPTH, number};
-use crate::json::object::{Object, items, text};
-use crate::mapping::schema::Temporal;
-use crate::mapping::{NANOS_PER_DAY, nanoseconds};
-use crate::mirror::datum::Datum;
-use crate::mirror::encode::{BYTES, Decimal};
-use crate::mirror::table::Kind;
+use crate::datum::Datum;
+use crate::encode::{BYTES, Decimal};
+use crate::table::Kind;
 
 /// `None` if the text is no such value, or if text is all that is known about the kind.
 pub(crate) fn scalar(text: &str, kind: Kind) -> Option<Datum> {

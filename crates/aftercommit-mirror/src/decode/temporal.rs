@@ -1,10 +1,11 @@
 //! Dates, times and intervals in each `time.precision.mode`: counted in a unit, in ISO 8601, or structured.
 
-use crate::json::object::Object;
-use crate::mapping::schema::{Temporal, Type};
-use crate::mapping::{NANOS_PER_DAY, nanoseconds, scaled};
-use crate::mirror::datum::Datum;
-use crate::mirror::table::Kind;
+use aftercommit_mapping::json::object::Object;
+use aftercommit_mapping::schema::{Temporal, Type};
+use aftercommit_mapping::{NANOS_PER_DAY, nanoseconds, scaled};
+
+use crate::datum::Datum;
+use crate::table::Kind;
 
 pub(super) const SECOND: i128 = 1_000_000_000;
 /// The JDBC driver's marks for `infinity` and `-infinity`. Debezium takes them as microseconds, then converts them to its unit.

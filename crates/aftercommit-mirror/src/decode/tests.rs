@@ -1,9 +1,9 @@
 //! Each line of a table is `schema | types | column | JSON | result`. A result that starts with `!` is part of an error.
 
+use aftercommit_mapping::schema::Schemas;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::mapping::schema::Schemas;
 
 fn schema(name: &str) -> Value {
     match (name.strip_suffix("[]"), name.split_once('.')) {
@@ -29,7 +29,9 @@ fn check_with(database: DatabaseKind, placeholder: &str, table: &str) {
             panic!("{line}")
         };
         let mut mirror = Mirror { placeholder: placeholder.to_owned(), ..Mirror::new("t".to_owned()) };
-        mirror.types.extend((!stated.is_empty()).then(|| ("x".to_owned(), Type::parse(stated).unwrap())));
+        mirror
+            .types
+            .extend((!stated.is_empty()).then(|| ("x".to_owned(), crate::parse_type(stated).unwrap())));
         let result = decode(&field(schema, json), &Column::new(database, "x", column), database, &mirror);
         let is_expected = match &result {
             Ok(Some(Datum::Text(text))) => text == expected,
@@ -43,7 +45,7 @@ fn check_with(database: DatabaseKind, placeholder: &str, table: &str) {
 }
 
 fn check(table: &str) {
-    check_with(DatabaseKind::Postgres, crate::mirror::DEFAULT_PLACEHOLDER, table);
+    check_with(DatabaseKind::Postgres, crate::DEFAULT_PLACEHOLDER, table);
 }
 
 #[test]
@@ -127,7 +129,9 @@ fn unknown_representation_is_refused_with_the_fix() {
         data.Bits | | bit varying(12) | "Ag==" | !x = "bits"
         data.Bits | bits | bit varying(12) | "Ag==" | Bits("10")"#,
     );
-    assert!(["", "connect_decimal", "connect_decimal(9999)"].iter().all(|text| Type::parse(text).is_err()));
+    assert!(
+        ["", "connect_decimal", "connect_decimal(9999)"].iter().all(|text| crate::parse_type(text).is_err())
+    );
 }
 
 #[test]

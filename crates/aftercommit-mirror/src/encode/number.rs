@@ -6,8 +6,8 @@ use std::ops::Range;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 
 use super::{at_most, mismatch, needs_text};
-use crate::mirror::datum::Datum;
-use crate::mirror::table::{Column, Kind};
+use crate::datum::Datum;
+use crate::table::{Column, Kind};
 
 /// The most digits that any database stores before the point.
 const MAX_DIGITS: u64 = 131_072;

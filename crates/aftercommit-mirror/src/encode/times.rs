@@ -5,8 +5,8 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use super::{at_most, mismatch, needs_text, notation, text};
-use crate::mirror::datum::Datum;
-use crate::mirror::table::{Column, Kind};
+use crate::datum::Datum;
+use crate::table::{Column, Kind};
 
 const SECOND: i128 = 1_000_000_000;
 const MINUTE: i128 = 60 * SECOND;

@@ -1,7 +1,8 @@
 use std::io::Write as _;
 
+use aftercommit_mapping::schema::Type;
+
 use super::*;
-use crate::mapping::schema::Type;
 
 const SCHEMA: &str = r#"{"type":"struct","name":"t.Value","fields":[{"field":"id","type":"int32","name":"io.debezium.time.Date","default":7},{"field":"n","type":"int32","optional":true,"default":7}]}"#;
 

@@ -6,14 +6,14 @@ use std::path::Path;
 use aftercommit::core::Finding;
 use aftercommit::core::body::json_text;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres};
+use aftercommit_diagnostics::command::CommandError;
 use regex_lite::RegexBuilder;
 use serde_json::Value;
 
 use super::setup::{JSON_CONVERTER, heartbeat_query};
-use crate::error::CliError;
-use crate::mirror::DEFAULT_PLACEHOLDER;
-use crate::mirror::pair::Pair;
-use crate::mirror::table::{Column, Kind};
+use crate::DEFAULT_PLACEHOLDER;
+use crate::pair::Pair;
+use crate::table::{Column, Kind};
 
 pub(super) struct Setting {
     pub(super) name: &'static str,
@@ -122,9 +122,21 @@ pub(super) const SETTINGS: [Setting; 16] = [
     .for_columns(|it| it.family == "bigint" && it.mentions(&["unsigned"])),
 ];
 
+/// The settings whose case matters. The others are keywords.
+const PLACEHOLDER: &str = "unavailable.value.placeholder";
+const DATABASE: &str = "database.dbname";
+
 const REPLACES_NULL: &str = "a NULL arrives as the column's default";
 
-pub(crate) struct Connector(BTreeMap<String, String>);
+/// The settings of a Debezium connector.
+pub struct Connector(BTreeMap<String, String>);
+
+/// The values include a password.
+impl std::fmt::Debug for Connector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
 
 pub(super) fn unchecked() -> Finding {
     let what = "its settings can lose values and truncations, and without a heartbeat, a quiet table makes PostgreSQL retain WAL";
@@ -147,9 +159,14 @@ fn is_match(pattern: &str, name: &str) -> Option<bool> {
 
 impl Connector {
     /// Reads what Kafka Connect's REST API takes or returns: the settings, alone or under `config`.
-    pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
-        let invalid =
-            |why: String| CliError::Usage(format!("--connector: failed to read {}: {why}", path.display()));
+    ///
+    /// # Errors
+    ///
+    /// If the file is unreadable or has no such settings.
+    pub fn read(path: &Path) -> Result<Self, CommandError> {
+        let invalid = |why: String| {
+            CommandError::Usage(format!("--connector: failed to read {}: {why}", path.display()))
+        };
         let bytes = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
         let json: Value = serde_json::from_slice(&json_text(&bytes))
             .map_err(|error| invalid(format!("it is not JSON: {error}")))?;
@@ -171,7 +188,9 @@ impl Connector {
     /// A finding unless the setting has one of these values.
     fn require(&self, name: &str, exact: &[&str], default: &str, otherwise: &str) -> Option<Finding> {
         let value = self.get(name).unwrap_or(default);
-        let is_exact = exact.iter().any(|it| it.eq_ignore_ascii_case(value));
+        let is_free_text = [PLACEHOLDER, DATABASE].contains(&name);
+        let is_exact =
+            exact.iter().any(|it| if is_free_text { *it == value } else { it.eq_ignore_ascii_case(value) });
         (!is_exact)
             .then(|| risk(name, format!("with {value}, {otherwise}"), format!("set {name}={}", exact[0])))
     }
@@ -200,16 +219,11 @@ impl Connector {
         }
         let placeholder = [pair.mirror.placeholder.as_str()];
         let stored = "the mirror stores the placeholder of an unchanged large value";
-        findings.extend(self.require(
-            "unavailable.value.placeholder",
-            &placeholder,
-            DEFAULT_PLACEHOLDER,
-            stored,
-        ));
+        findings.extend(self.require(PLACEHOLDER, &placeholder, DEFAULT_PLACEHOLDER, stored));
         if database == Postgres {
             let name = [pair.original.database.as_str()];
             findings.extend(self.require(
-                "database.dbname",
+                DATABASE,
                 &name,
                 "no value",
                 "the connector reads another database",

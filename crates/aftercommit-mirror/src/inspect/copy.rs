@@ -2,28 +2,28 @@
 
 use aftercommit::core::Finding;
 use aftercommit_diagnostics::DatabaseKind;
+use aftercommit_diagnostics::command::CommandError;
 
 use super::column_place;
-use crate::database::{Database, with_store};
-use crate::error::CliError;
-use crate::mirror::datum::Datum;
-use crate::mirror::encode::{encode, integer_range};
-use crate::mirror::pair::{Pair, is_restated};
-use crate::mirror::table::{Column, Kind};
+use crate::Database;
+use crate::datum::Datum;
+use crate::encode::{encode, integer_range};
+use crate::pair::{Pair, is_restated};
+use crate::table::{Column, Kind};
 
 /// The length of a value that stands for one without a limit. It exceeds MySQL's `TEXT`.
 const LONG: usize = 70_000;
 
-pub(super) async fn findings(database: &Database, pair: &Pair<'_>) -> Result<Vec<Finding>, CliError> {
+pub(super) async fn findings(database: &Database, pair: &Pair<'_>) -> Result<Vec<Finding>, CommandError> {
     let place = format!("table {}", pair.mirror.table);
     let Some(copy) = pair.copy.as_ref().map(|it| &it.table) else {
         let fix = "create it empty, with the original's columns and primary key";
         return Ok(vec![Finding::refuse(place, "the copy does not exist", fix)]);
     };
     let mut findings = Vec::new();
-    match with_store!(database, |store| crate::mirror::check(store, pair.mirror).await) {
-        Err(CliError::Usage(what)) => findings.push(Finding::refuse(&place, what, "correct the copy")),
-        checked => drop(checked?),
+    match database.check(pair.mirror).await {
+        Err(CommandError::Usage(what)) => findings.push(Finding::refuse(&place, what, "correct the copy")),
+        checked => checked?,
     }
     for required in copy.columns.iter().filter(|it| it.is_required) {
         if pair.columns().all(|(_, own)| own.is_none_or(|own| own.name != required.name)) {
@@ -87,7 +87,7 @@ fn extremes(column: &Column, database: DatabaseKind) -> Vec<Datum> {
         Kind::Decimal { scale } => {
             let unstated_precision = if column.family == "money" { 19 } else { 80 };
             let digits = "9".repeat(column.size().unwrap_or(unstated_precision));
-            vec![Datum::Number(crate::mapping::scaled(&digits, scale.unwrap_or(40)))]
+            vec![Datum::Number(aftercommit_mapping::scaled(&digits, scale.unwrap_or(40)))]
         }
         Kind::Float => vec![Datum::Float(1.234_567_8e-30)],
         Kind::Double => vec![Datum::Double(1.234_567_890_123_456_7e-300)],

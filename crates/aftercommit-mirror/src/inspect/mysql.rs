@@ -4,10 +4,10 @@ use aftercommit::core::Finding;
 use aftercommit::sql::sqlx;
 
 use super::{Inexact, Inspection, Rule};
-use crate::mirror::table::{Column, Kind};
+use crate::table::{Column, Kind};
 
 /// MariaDB ignores the comments for MySQL 8, and MySQL those for MariaDB.
-const SERVER: [Rule; 6] = [
+pub(super) const SERVER: [Rule; 6] = [
     Rule {
         sql: "SELECT '' FROM DUAL WHERE NOT @@global.log_bin",
         level: Finding::refuse,
@@ -64,9 +64,8 @@ const TABLE: [Rule; 2] = [
 
 pub(super) async fn findings(inspection: &Inspection<'_>) -> Result<Vec<Finding>, sqlx::Error> {
     let original = &inspection.pair.original;
-    let mut findings = inspection.apply("the original's server", &SERVER, &[]).await?;
-    findings
-        .extend(inspection.apply(&inspection.place(), &TABLE, &[&original.schema, &original.name]).await?);
+    let mut findings =
+        inspection.apply(&inspection.place(), &TABLE, &[&original.schema, &original.name]).await?;
     let kinds = inspection.pair.columns().filter_map(|(column, _)| inexact_values(column));
     findings.extend(inspection.sample(&Vec::from_iter(kinds)).await?);
     Ok(findings)

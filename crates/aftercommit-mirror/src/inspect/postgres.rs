@@ -10,7 +10,7 @@ use super::{Inspection, Rule};
 
 const PRINT: &str = "run the statements of `aftercommit mirror check --print publication`";
 
-const SERVER: [Rule; 4] = [
+pub(super) const SERVER: [Rule; 4] = [
     Rule {
         sql: "SELECT setting FROM current_setting('wal_level') AS setting WHERE setting <> 'logical'",
         level: Finding::refuse,
@@ -106,8 +106,7 @@ const HEARTBEAT: &str =
 
 pub(super) async fn findings(inspection: &Inspection<'_>) -> Result<Vec<Finding>, sqlx::Error> {
     let table = inspection.pair.original.table.quoted.as_str();
-    let mut findings = inspection.apply("the original's server", &SERVER, &[]).await?;
-    findings.extend(inspection.apply(&inspection.place(), &TABLE, &[table]).await?);
+    let mut findings = inspection.apply(&inspection.place(), &TABLE, &[table]).await?;
     findings.extend(publications(inspection).await?);
     findings.extend(heartbeat(inspection).await?);
     findings.extend(types::findings(inspection).await?);

@@ -1,22 +1,22 @@
 //! The statements and the connector configuration with which copies equal their originals.
 
 use aftercommit_diagnostics::DatabaseKind::Postgres;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::Value;
 
 use super::connector::SETTINGS;
 use super::{failed, postgres};
-use crate::error::CliError;
-use crate::mirror::DEFAULT_PLACEHOLDER;
-use crate::mirror::pair::{Databases, Pair, reader};
-use crate::mirror::table::quote;
-use crate::mirror::target::reader::Located;
+use crate::DEFAULT_PLACEHOLDER;
+use crate::pair::{Databases, Pair};
+use crate::table::quote;
+use crate::target::reader::Located;
 
 pub(super) const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 
 const SIGNAL_TABLE: &str = "debezium_signal";
 
 /// The table in which a new row requests a snapshot, as SQL writes it. On PostgreSQL, the heartbeat updates a row there.
-pub(crate) fn signal_table(pair: &Pair<'_>) -> String {
+pub fn signal_table(pair: &Pair<'_>) -> String {
     match pair.original.table.database {
         Postgres => format!("public.{SIGNAL_TABLE}"),
         database => format!("{}.{SIGNAL_TABLE}", quote(database, &pair.original.schema)),
@@ -42,7 +42,7 @@ fn identifier(pair: &Pair<'_>) -> String {
 }
 
 /// There is at least one pair.
-pub(crate) async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Result<String, CliError> {
+pub async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Result<String, CommandError> {
     let first = &pairs[0];
     let signals = signal_table(first);
     let create = format!(
@@ -58,7 +58,9 @@ pub(crate) async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Res
     let tables = Vec::from_iter(pairs.iter().map(|it| it.original.table.quoted.as_str())).join(", ");
     let mut lines = Vec::new();
     for pair in pairs {
-        lines.extend(postgres::full_identity(&*reader(&databases.original), pair).await.map_err(failed)?);
+        lines.extend(
+            postgres::full_identity(&*databases.original.database.reader(), pair).await.map_err(failed)?,
+        );
     }
     lines.extend([
         format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH (publish_via_partition_root = true);"),
@@ -71,10 +73,10 @@ pub(crate) async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Res
 }
 
 /// There is at least one pair. The password is a placeholder.
-pub(crate) fn connector(databases: &Databases, pairs: &[Pair<'_>]) -> String {
+pub fn connector(databases: &Databases, pairs: &[Pair<'_>]) -> String {
     let first = &pairs[0];
     let original = &first.original;
-    let (host, port) = databases.original.backend().host().unwrap_or_default();
+    let (host, port) = &databases.original.address;
     let port = port.to_string();
     let is_postgres = original.table.database == Postgres;
     let class = match (is_postgres, original.server.contains("MariaDB")) {

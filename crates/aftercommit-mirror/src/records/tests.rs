@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 
 use super::*;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
-use crate::mirror::test_store::on_server;
+use crate::test_store::on_server;
 
 async fn begin<S: Records>(store: &S) -> S::Session {
     let mut session = store.open().await.unwrap();

@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use crate::mirror::DEFAULT_PLACEHOLDER;
+use crate::DEFAULT_PLACEHOLDER;
 
 /// It shares the source and the keys of the original.
 pub(super) const OTHER_TABLE: &str = "other";

@@ -8,11 +8,11 @@ use aftercommit::sql::sqlx::mysql::{MySqlArguments, MySqlRow};
 use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, MySqlConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::MySql;
+use aftercommit_diagnostics::command::error_number;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
-use crate::database::mysql::error_number;
-use crate::mirror::table::{Column, Kind, Table, quote};
+use crate::table::{Column, Kind, Table, quote};
 
 const TABLE: &str = "SELECT table_schema, table_name, \
     engine = 'InnoDB' OR engine IN (SELECT e.engine FROM information_schema.engines AS e WHERE savepoints = 'YES'), \

@@ -7,11 +7,11 @@ use aftercommit::sql::sqlx::postgres::{PgArguments, PgRow};
 use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, PgConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::Postgres;
+use aftercommit_diagnostics::command::error_code;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
-use crate::database::error_code;
-use crate::mirror::table::{Column, Kind, Table};
+use crate::table::{Column, Kind, Table};
 
 /// The name is first taken literally, and then as SQL.
 const RESOLVE: &str = "SELECT coalesce(to_regclass(quote_ident($1)), $1::regclass)::text";

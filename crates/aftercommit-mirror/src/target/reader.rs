@@ -9,8 +9,8 @@ use futures_util::TryStreamExt as _;
 use futures_util::stream::BoxStream;
 
 use super::Rows;
-use crate::mirror::change::Key;
-use crate::mirror::table::{Column, Table};
+use crate::change::Key;
+use crate::table::{Column, Table};
 
 /// Neither byte occurs in UTF-8.
 const END: u8 = 0xff;

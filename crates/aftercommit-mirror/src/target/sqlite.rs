@@ -7,12 +7,12 @@ use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::sqlite::{SqliteArguments, SqliteRow};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Row as _, SqliteConnection, TypeInfo as _, ValueRef as _};
 use aftercommit_diagnostics::DatabaseKind::Sqlite;
+use aftercommit_diagnostics::command::error_code;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
-use crate::database::error_code;
-use crate::mirror::encode::{BYTES, TEXT, hex, sqlite_text};
-use crate::mirror::table::{Column, Kind, Table, quote};
+use crate::encode::{BYTES, TEXT, hex, sqlite_text};
+use crate::table::{Column, Kind, Table, quote};
 
 type Statement = Query<'static, sqlx::Sqlite, SqliteArguments>;
 

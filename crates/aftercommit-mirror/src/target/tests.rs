@@ -5,8 +5,8 @@ use aftercommit::sql::sqlx::AssertSqlSafe;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 
 use super::*;
-use crate::mirror::datum::Datum;
-use crate::mirror::encode::encode;
+use crate::datum::Datum;
+use crate::encode::encode;
 
 /// A transaction on one table.
 struct Open<S: Target> {

@@ -3,10 +3,10 @@
 use aftercommit_diagnostics::DatabaseKind::{self, Postgres, Sqlite};
 
 use super::{COPY, ORIGINAL};
-use crate::mirror::datum::Datum;
-use crate::mirror::decode::printed;
-use crate::mirror::encode::{TEXT, encode};
-use crate::mirror::table::{Column, Kind};
+use crate::datum::Datum;
+use crate::decode::printed;
+use crate::encode::{TEXT, encode};
+use crate::table::{Column, Kind};
 
 /// A column of the original, and that of the copy.
 pub(super) struct Compared {

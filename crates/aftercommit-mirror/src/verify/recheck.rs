@@ -7,20 +7,19 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use aftercommit::Subscription;
 use aftercommit::sql::sqlx;
+use aftercommit_diagnostics::command;
+use aftercommit_diagnostics::command::CommandError;
 use tokio::time::{Instant, sleep};
 
 use super::report::{Difference, Outcome};
 use super::{COPY, ORIGINAL, Side, Tables, read_failed};
-use crate::database::Database;
-use crate::error::CliError;
-use crate::mirror::change::Key;
-use crate::mirror::history::Progress;
-use crate::mirror::pair::records;
-use crate::mirror::state::{PARTITION, Partition, parse};
-use crate::mirror::target::reader::{Cells, TextRow};
-use crate::output;
+use crate::Database;
+use crate::change::Key;
+use crate::history::Progress;
+use crate::records::Scope;
+use crate::state::{PARTITION, Partition, parse};
+use crate::target::reader::{Cells, TextRow};
 
 const KEYS_PER_QUERY: usize = 1000;
 
@@ -81,7 +80,7 @@ impl Suspect {
 pub(super) struct Recheck<'a> {
     tables: &'a Tables,
     copy: &'a Database,
-    subscription: &'a Subscription,
+    scope: Option<Scope>,
     wait: Duration,
     outcome: Outcome,
     suspects: Vec<Suspect>,
@@ -95,7 +94,7 @@ impl<'a> Recheck<'a> {
     pub(super) fn new(
         tables: &'a Tables,
         copy: &'a Database,
-        subscription: &'a Subscription,
+        scope: Option<Scope>,
         wait: Duration,
         outcome: Outcome,
     ) -> Self {
@@ -105,7 +104,7 @@ impl<'a> Recheck<'a> {
         Self {
             tables,
             copy,
-            subscription,
+            scope,
             wait,
             outcome,
             suspects: Vec::new(),
@@ -125,7 +124,7 @@ impl<'a> Recheck<'a> {
         if Instant::now() >= self.next_progress {
             self.next_progress = Instant::now() + PROGRESS_INTERVAL;
             let [original, copy] = self.outcome.rows;
-            output::err(format!(
+            command::inform(format!(
                 "{}: read {original} rows of the original and {copy} of the copy{more}",
                 self.outcome.copy
             ));
@@ -133,7 +132,7 @@ impl<'a> Recheck<'a> {
     }
 
     /// Checks the rows with these keys of one table. Returns the number that the other table lacks.
-    pub(super) async fn add(&mut self, side: usize, keys: Vec<Cells>) -> Result<usize, CliError> {
+    pub(super) async fn add(&mut self, side: usize, keys: Vec<Cells>) -> Result<usize, CommandError> {
         let mut lacking = 0;
         for keys in keys.chunks(KEYS_PER_QUERY) {
             let mut suspects = Vec::from_iter(keys.iter().map(|key| self.suspect(side, key)));
@@ -158,7 +157,7 @@ impl<'a> Recheck<'a> {
         Ok(lacking)
     }
 
-    pub(super) async fn finish(mut self) -> Result<Outcome, CliError> {
+    pub(super) async fn finish(mut self) -> Result<Outcome, CommandError> {
         self.decide().await?;
         Ok(self.outcome)
     }
@@ -171,7 +170,7 @@ impl<'a> Recheck<'a> {
         Suspect { side, keys, exists: [false; 2], cells: Vec::new() }
     }
 
-    async fn decide(&mut self) -> Result<(), CliError> {
+    async fn decide(&mut self) -> Result<(), CommandError> {
         if self.suspects.is_empty() {
             return Ok(());
         }
@@ -229,17 +228,18 @@ impl<'a> Recheck<'a> {
     }
 
     async fn partitions(&self) -> BTreeMap<String, Progress> {
-        let records = records(self.copy, self.subscription, PARTITION).await;
+        let Some(scope) = &self.scope else { return BTreeMap::new() };
+        let records = self.copy.0.records(scope, PARTITION).await;
         records.iter().filter_map(|it| Some((it.0.clone(), parse::<Partition>(it).ok()??.progress))).collect()
     }
 
-    async fn read(&self, suspects: &[Suspect]) -> Result<Vec<[Digests; 2]>, CliError> {
+    async fn read(&self, suspects: &[Suspect]) -> Result<Vec<[Digests; 2]>, CommandError> {
         let (original, copy) =
             tokio::try_join!(self.read_side(ORIGINAL, suspects), self.read_side(COPY, suspects))?;
         Ok(original.into_iter().zip(copy).map(<[Digests; 2]>::from).collect())
     }
 
-    async fn read_side(&self, side: usize, suspects: &[Suspect]) -> Result<Vec<Digests>, CliError> {
+    async fn read_side(&self, side: usize, suspects: &[Suspect]) -> Result<Vec<Digests>, CommandError> {
         let Side { reader, selection } = &self.tables.sides[side];
         let keys = Vec::from_iter(
             suspects.iter().enumerate().filter_map(|(n, it)| Some((n, it.keys[side].as_ref()?))),

@@ -2,14 +2,15 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit::core::inert;
+use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
 use super::{COPY, ORIGINAL};
-use crate::error::CliError;
-use crate::mirror::inspect::setup::signal_table;
-use crate::mirror::pair::Pair;
-use crate::table::MAX_CELL;
+use crate::MAX_SHOWN;
+use crate::inspect::setup::signal_table;
+use crate::pair::Pair;
 
+#[derive(Debug)]
 pub(super) enum Difference {
     Missing,
     Surplus,
@@ -19,7 +20,9 @@ pub(super) enum Difference {
 /// Each column of a key, with its value.
 type NamedKey = Vec<(String, String)>;
 
-pub(crate) struct Outcome {
+/// The result of a comparison.
+#[derive(Debug)]
+pub struct Outcome {
     pub(super) source: String,
     original: String,
     database: String,
@@ -39,7 +42,8 @@ pub(crate) struct Outcome {
     limit: usize,
     /// The mirror's other findings in the status.
     pub(super) causes: Vec<String>,
-    pub(crate) status_error: Option<CliError>,
+    /// Why the result could not be recorded in the status.
+    pub status_error: Option<CommandError>,
 }
 
 impl Outcome {
@@ -77,7 +81,8 @@ impl Outcome {
         }
     }
 
-    pub(crate) const fn is_equal(&self) -> bool {
+    #[must_use]
+    pub const fn is_equal(&self) -> bool {
         self.missing + self.surplus + self.different == 0 && self.missing_columns.is_empty()
     }
 
@@ -132,10 +137,11 @@ impl Outcome {
         steps
     }
 
-    pub(crate) fn to_text(&self) -> String {
+    #[must_use]
+    pub fn to_text(&self) -> String {
         let mut lines = vec![inert(self.summary()).to_string()];
         for (key, difference) in &self.listed {
-            let parts = key.iter().map(|(name, value)| format!("{name} = {}", readable(value, MAX_CELL)));
+            let parts = key.iter().map(|(name, value)| format!("{name} = {}", readable(value, MAX_SHOWN)));
             let key = Vec::from_iter(parts).join(", ");
             lines.push(match difference {
                 Difference::Missing => format!("  missing: {key}"),
@@ -157,7 +163,8 @@ impl Outcome {
         lines.join("\n")
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    #[must_use]
+    pub fn to_json(&self) -> Value {
         let differences = self.listed.iter().map(|(key, difference)| {
             let key = Value::from_iter(key.iter().cloned());
             match difference {

@@ -5,13 +5,13 @@
 use std::collections::HashMap;
 
 use aftercommit::sql::sqlx;
+use aftercommit_diagnostics::command::CommandError;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::recheck::Recheck;
 use super::{COPY, ORIGINAL, Side, Tables, read_failed};
-use crate::error::CliError;
-use crate::mirror::target::reader::{Cells, TextRow};
+use crate::target::reader::{Cells, TextRow};
 
 const FIRST_PAGE_ROWS: usize = 100;
 const MAX_PAGE_ROWS: usize = 10_000;
@@ -31,7 +31,7 @@ struct Scan {
     shared: usize,
 }
 
-pub(super) async fn run(tables: &Tables, recheck: &mut Recheck<'_>) -> Result<(), CliError> {
+pub(super) async fn run(tables: &Tables, recheck: &mut Recheck<'_>) -> Result<(), CommandError> {
     let mut tasks = JoinSet::new();
     let mut scans = tables.sides.clone().map(|side| {
         let (sender, pages) = mpsc::channel(1);
@@ -77,7 +77,7 @@ fn is_equal(tables: &Tables, original: &Cells, copy: &Cells) -> bool {
     original == copy || cells.all(|(column, (original, copy))| column.is_equal(original, copy))
 }
 
-async fn look_up(side: usize, scan: &mut Scan, recheck: &mut Recheck<'_>) -> Result<(), CliError> {
+async fn look_up(side: usize, scan: &mut Scan, recheck: &mut Recheck<'_>) -> Result<(), CommandError> {
     scan.unmatched_bytes = 0;
     let keys = Vec::from_iter(scan.unmatched.drain().map(|(key, _)| key));
     scan.shared -= recheck.add(side, keys).await?;

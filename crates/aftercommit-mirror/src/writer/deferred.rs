@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use time::OffsetDateTime;
 
 use super::Writer;
-use crate::mirror::MirrorStore;
-use crate::mirror::change::{Change, Key, Row};
-use crate::mirror::error::MirrorError;
-use crate::mirror::state::Deferred;
+use crate::MirrorStore;
+use crate::change::{Change, Key, Row};
+use crate::error::MirrorError;
+use crate::state::Deferred;
 
 impl<S: MirrorStore> Writer<'_, S> {
     pub(super) async fn write_or_defer(
@@ -70,7 +70,7 @@ impl<S: MirrorStore> Writer<'_, S> {
     }
 
     /// Locks these partitions, and these records of their overflow.
-    pub(in crate::mirror) async fn load(
+    pub(crate) async fn load(
         &mut self,
         partitions: BTreeSet<String>,
         overflow: BTreeSet<String>,
@@ -102,7 +102,7 @@ impl<S: MirrorStore> Writer<'_, S> {
     }
 
     /// Like [`retry`](Self::retry), but writes all or none.
-    pub(in crate::mirror) async fn retry_together(&mut self) -> Result<usize, MirrorError> {
+    pub(crate) async fn retry_together(&mut self) -> Result<usize, MirrorError> {
         let mut changes = Vec::new();
         for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
             let all = self.take_deferred(&name).await?;

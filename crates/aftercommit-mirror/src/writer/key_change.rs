@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use super::{Step, Writer};
-use crate::mirror::MirrorStore;
-use crate::mirror::change::{Cell, Change, Row};
-use crate::mirror::error::MirrorError;
-use crate::mirror::state::KeyChange;
+use crate::MirrorStore;
+use crate::change::{Cell, Change, Row};
+use crate::error::MirrorError;
+use crate::state::KeyChange;
 
 impl<S: MirrorStore> Writer<'_, S> {
     /// Applies either half. Only the first arrival of each is recorded, and only once it has succeeded.

@@ -4,11 +4,11 @@ use aftercommit::sql::sqlx::encode::IsNull;
 use aftercommit::sql::sqlx::error::BoxDynError;
 use aftercommit::sql::sqlx::mysql::{MySql, MySqlConnection, MySqlTypeInfo};
 use aftercommit::sql::sqlx::{self, Column as _, Encode, Executor as _, SqlStr, Statement as _, Type};
+use aftercommit_mapping::Value;
 
 use super::placeholders::Slot;
 use super::{Context, decimal};
-use crate::consume::dialect::Prepared;
-use crate::mapping::Value;
+use crate::dialect::Prepared;
 
 /// The protocol's types that sqlx does not construct, and which are therefore taken from result columns.
 #[derive(Default)]

@@ -13,8 +13,9 @@ use async_trait::async_trait;
 use super::Context;
 use super::argument::Argument;
 use super::script::{Execution, Ran, Script};
-use crate::consume::converter::{self, Read};
-use crate::consume::handler::{BuildConsumer, SqlHandler};
+use crate::converter;
+use crate::converter::Read;
+use crate::handler::{BuildConsumer, SqlHandler};
 
 impl BuildConsumer for MySqlInbox {
     fn consumer(&self, handler: SqlHandler<Self>, max_batch: usize) -> Consumer<Self> {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use aftercommit::sql::sqlx::{self, MySqlPool};
 
-use crate::config::statement::Statement;
-use crate::config::syntax::{Syntax, unquoted};
+use crate::statement::Statement;
+use crate::syntax::{Syntax, unquoted};
 
 /// For each object of a database, the name by which SQL reaches it, and its body. That of a routine is NULL without a privilege.
 const OBJECTS: &str = "SELECT CAST(routine_name AS char), CAST(routine_definition AS char) FROM information_schema.routines \

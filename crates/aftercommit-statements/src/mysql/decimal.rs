@@ -1,8 +1,7 @@
 //! Writes the placeholders of decimals so that they keep their digits.
 
 use aftercommit::sql::sqlx::{AssertSqlSafe, SqlSafeStr as _, SqlStr};
-
-use crate::mapping::Value;
+use aftercommit_mapping::Value;
 
 /// The limits of DECIMAL.
 const MAX_DIGITS: i64 = 65;

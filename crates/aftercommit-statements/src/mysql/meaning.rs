@@ -1,9 +1,10 @@
 //! The two places where sqlx's sessions give SQL another meaning than the `mysql` client's: `||` and `ROW_COUNT()`.
 
+use aftercommit_diagnostics::command::CommandError;
+
 use super::code::{StoredCode, sql_of};
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::error::CliError;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// The words that end an operand of a comparison.
 const SEPARATORS: [&str; 19] = [
@@ -19,7 +20,7 @@ pub(crate) fn is(token: &str, words: &[&str]) -> bool {
 
 /// Config files rely on `||` to concatenate, so it does. Returns a warning if a statement has one, and refuses one between two
 /// comparisons, which only OR can mean.
-pub(super) fn check_pipes(statement: &Statement) -> Result<Option<String>, CliError> {
+pub(super) fn check_pipes(statement: &Statement) -> Result<Option<String>, CommandError> {
     let sql = sql_of(statement);
     let tokens = Syntax::MySql.tokens(&sql);
     let mut pipes = (1..tokens.len()).filter(|at| tokens[at - 1..=*at] == ["|", "|"]).peekable();
@@ -84,7 +85,7 @@ pub(super) enum Counted {
 }
 
 impl Counted {
-    pub(super) fn for_statements(statements: &[Statement], code: &StoredCode) -> Result<Self, CliError> {
+    pub(super) fn for_statements(statements: &[Statement], code: &StoredCode) -> Result<Self, CommandError> {
         let has = |statement: &Statement, test: fn(&[&str]) -> bool| {
             test(&Syntax::MySql.tokens(&sql_of(statement)))
         };
@@ -112,7 +113,7 @@ impl Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::statement::parse_one;
+    use crate::statement::parse_one;
 
     #[test]
     fn pipes_are_refused_only_between_comparisons() {

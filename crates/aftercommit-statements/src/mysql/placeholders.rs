@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
+use aftercommit_mapping::parameter::{Kind, Parameter};
+
 use super::decimal::{Decimals, Place};
 use super::times::is_time;
-use crate::config::parameter::{Kind, Parameter};
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::database::mysql::code::sql_of;
-use crate::database::mysql::meaning::{is, row_count_calls};
+use crate::mysql::code::sql_of;
+use crate::mysql::meaning::{is, row_count_calls};
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// The ways to write text that is stored or passed on, in order of preference.
 ///

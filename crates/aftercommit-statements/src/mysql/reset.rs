@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::syntax::Syntax;
-use crate::database::mysql::code::{is_name_part, mentions};
+use crate::mysql::code::{is_name_part, mentions};
+use crate::syntax::Syntax;
 
 /// The settings that change what a statement stores, apart from `sql_mode`, which the server restores after a routine.
 const SETTINGS: [&str; 8] = [

@@ -25,7 +25,9 @@ const OVERHEAD: usize = 256;
 
 /// A script stops after 100 ms, as every batch does.
 const BEGIN: [&str; 2] = ["SAVEPOINT aftercommit_batch", "SET @aftercommit_deadline = @@timestamp + 0.1"];
-/// Only an error stops a script. This overflow leaves the transaction intact.
+/// Fails once the deadline has passed, because only an error stops a script, and SIGNAL cannot have a condition outside stored code.
+///
+/// `~0` is the largest unsigned integer, and the comparison adds 1 to it if it is true. That overflow leaves the transaction intact.
 const STOP_IF_LATE: &str = "SET @aftercommit_late = ~0 + (@@timestamp > @aftercommit_deadline)";
 /// The time is checked after 1, 2 and 4 messages, and then at this interval, because each check costs a statement and a packet.
 const CHECK_INTERVAL: usize = 8;
@@ -92,15 +94,13 @@ impl<'a> Script<'a> {
         let arguments = message.iter().flat_map(|it| &it.arguments).map(|(_, it)| it.size());
         let statements = message.iter().map(|it| it.sql.as_str().len()).chain(reset.iter().map(String::len));
         self.bytes += OVERHEAD + arguments.chain(statements).map(|size| size + OVERHEAD).sum::<usize>();
-        if self.bytes > self.setup.max_packet.min(MAX_BYTES)
-            || self.variables.len() >= MAX_VARIABLES
-            || self.prepared.len() >= MAX_PREPARED
-        {
+        let exceeds_packet = self.bytes > self.setup.max_packet.min(MAX_BYTES);
+        let is_full = self.variables.len() >= MAX_VARIABLES || self.prepared.len() >= MAX_PREPARED;
+        if exceeds_packet || is_full {
             return Ok(false);
         }
-        if self.messages.is_power_of_two()
-            || self.messages > 0 && self.messages.is_multiple_of(CHECK_INTERVAL)
-        {
+        let is_at_interval = self.messages > 0 && self.messages.is_multiple_of(CHECK_INTERVAL);
+        if self.messages.is_power_of_two() || is_at_interval {
             self.push(STOP_IF_LATE, Step::StopIfLate);
         }
         for sql in reset {
@@ -186,7 +186,9 @@ impl<'a> Script<'a> {
                 Err(refusal @ sqlx::Error::Database(_)) => {
                     error = Some(refusal);
                     effects.truncate(message);
-                    step != Step::StopIfLate
+                    // The deadline's error only ends the batch: this message and the later ones have not started.
+                    let is_deadline = step == Step::StopIfLate;
+                    !is_deadline
                 }
                 Err(error) => return Err(error),
             };

@@ -2,8 +2,8 @@
 
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
-use crate::config::syntax::{Syntax, unquoted};
-use crate::database::mysql::meaning::is;
+use crate::mysql::meaning::is;
+use crate::syntax::{Syntax, unquoted};
 
 const ENGINE: &str = "SELECT CAST(t.engine AS char) FROM information_schema.tables AS t \
     JOIN information_schema.engines AS e ON e.engine = t.engine \

@@ -1,15 +1,15 @@
 //! Writes a message's epoch and RFC 3339 times in the session's time zone, in which the server reads them.
 
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, MySqlConnection, Row as _};
+use aftercommit_mapping::Value;
+use aftercommit_mapping::parameter::{Encoding, Parameter};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
-use crate::config::parameter::{Encoding, Parameter};
-use crate::config::statement::Statement;
-use crate::config::syntax::{Syntax, unquoted};
-use crate::database::mysql::code::{mentions, sql_of};
-use crate::database::mysql::meaning::is;
-use crate::mapping::Value;
+use crate::mysql::code::{mentions, sql_of};
+use crate::mysql::meaning::is;
+use crate::statement::Statement;
+use crate::syntax::{Syntax, unquoted};
 
 /// MariaDB skips this comment.
 const ZONE: &str = "SELECT CAST(@@time_zone AS char), 0 /*!80019 + 1 */";

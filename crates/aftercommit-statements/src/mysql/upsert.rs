@@ -6,9 +6,9 @@
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
 use super::placeholders::{enclosing, span};
-use crate::config::syntax::{Syntax, unquoted};
-use crate::database::mysql::meaning::is;
-use crate::init::other_row_error;
+use crate::mysql::meaning::is;
+use crate::statement::other_row_error;
+use crate::syntax::{Syntax, unquoted};
 
 const IS_REQUIRED: &str = "SELECT count(*) > 0 FROM information_schema.columns \
     WHERE table_schema = coalesce(?, database()) AND table_name = ? AND column_name = ? AND is_nullable = 'NO'";

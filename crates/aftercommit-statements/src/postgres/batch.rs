@@ -13,8 +13,9 @@ use aftercommit::{BatchHandler, Failure, Handled, Handler, Message};
 use async_trait::async_trait;
 
 use super::block::{self, Ran};
-use crate::consume::converter::{self, Read};
-use crate::consume::handler::{SqlHandler, refuse_epoch_times};
+use crate::converter;
+use crate::converter::Read;
+use crate::handler::{SqlHandler, refuse_epoch_times};
 
 /// The size of the values that are sent together. The server holds several copies of them.
 const MAX_BYTES: usize = 8 << 20;

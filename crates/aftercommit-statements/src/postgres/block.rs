@@ -9,12 +9,12 @@ use std::fmt::Write as _;
 
 use aftercommit::sql::sqlx::postgres::PgConnection;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Row as _};
+use aftercommit_mapping::Value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 
-use crate::config::statement::Statement;
-use crate::mapping::Value;
+use crate::statement::Statement;
 
 /// The block stops after 100 ms, as every batch does. An error rolls back its work and is reported by position, except for lock
 /// conflicts, from which the consumer learns to reduce the batch size.

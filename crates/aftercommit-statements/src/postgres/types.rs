@@ -8,13 +8,13 @@ use aftercommit::sql::sqlx::postgres::{PgConnection, PgStatement};
 use aftercommit::sql::sqlx::{
     self, AssertSqlSafe, Connection as _, Executor as _, SqlSafeStr as _, Statement as _,
 };
+use aftercommit_diagnostics::command::error_code;
+use aftercommit_mapping::parameter::{Kind, Parameter};
 
 use super::block;
-use crate::config::parameter::{Kind, Parameter};
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::consume::dialect::Prepared;
-use crate::database::error_code;
+use crate::dialect::Prepared;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// Names a type without any length limit, because a cast would truncate where an assignment fails. So it resolves a domain,
 /// and passes -1, which names `char(n)` as `bpchar`.

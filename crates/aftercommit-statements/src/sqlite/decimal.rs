@@ -2,8 +2,8 @@
 //!
 //! Any text is greater than any number there, so only a decimal that is just stored, cast or concatenated stays text.
 
-use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
+use crate::statement::Statement;
+use crate::syntax::Syntax;
 
 /// The addition converts as a literal would, so `5.0` stays a float. The cast makes a comparison with a text column numeric.
 pub(super) const AS_NUMBER: &str = "CAST(? + 0 AS NUMERIC)";
@@ -37,30 +37,49 @@ pub(super) fn stays_text(statement: &Statement, occurrence: usize) -> bool {
     tokens.iter().position(|token| *token == MARK).is_some_and(|at| is_text(&tokens[..at], &tokens[at + 1..]))
 }
 
-/// The arguments are the tokens around an expression.
+/// Whether an expression is only stored, cast or concatenated. The arguments are the tokens around it.
 fn is_text(before: &[&str], after: &[&str]) -> bool {
-    if before.ends_with(&["|", "|"]) || after.starts_with(&["|", "|"]) {
+    let is_concatenated = before.ends_with(&["|", "|"]) || after.starts_with(&["|", "|"]);
+    if is_concatenated {
         return true;
     }
-    let is_item = is(before.last(), &["(", ","]) && is(after.first(), &[",", ")", "AS"]);
-    let Some(open) = unmatched(before.iter().rev(), ")", "(").map(|distance| before.len() - 1 - distance)
-    else {
-        let is_last = after.is_empty() || is(after.first(), &[",", "AS"]) || is(after.first(), &CLAUSES);
-        return is_last
-            && match before {
-                [.., start, _, "="] if is(clause(before), &["SET"]) => is(Some(start), &["SET", ","]),
-                _ => is(clause(before), &["SELECT"]) && is(before.last(), &["SELECT", ","]),
-            };
+    let Some(open) = enclosing_parenthesis(before) else {
+        let ends_item = after.is_empty() || is(after.first(), &[",", "AS"]) || is(after.first(), &CLAUSES);
+        return ends_item && (starts_assigned_value(before) || starts_selected_item(before));
     };
-    let (outside, function) = (&before[..open], open.checked_sub(1).map(|name| &before[name]));
-    if is_item && is(function, &["coalesce", "ifnull"]) {
-        return unmatched(after.iter(), "(", ")")
-            .is_some_and(|close| is_text(&outside[..open - 1], &after[close + 1..]));
+    let is_whole_item = is(before.last(), &["(", ","]) && is(after.first(), &[",", ")", "AS"]);
+    if !is_whole_item {
+        return false;
     }
-    let is_row = is(function, &["VALUES", ","])
-        && is(clause(outside), &["VALUES"])
-        && unmatched(outside.iter().rev(), ")", "(").is_none();
-    is_item && (is_row || is(function, &["CAST"]))
+    let outside = &before[..open];
+    let function = outside.last();
+    // These return an argument unchanged, so the use of their result decides.
+    if is(function, &["coalesce", "ifnull"]) {
+        let Some(close) = unmatched(after.iter(), "(", ")") else { return false };
+        return is_text(&outside[..open - 1], &after[close + 1..]);
+    }
+    is(function, &["CAST"]) || starts_inserted_row(outside)
+}
+
+/// Whether the tokens end with `SET column =` or, in that clause, with `, column =`. Any other `=` compares.
+fn starts_assigned_value(before: &[&str]) -> bool {
+    let [.., separator, _column, "="] = before else { return false };
+    is(clause(before), &["SET"]) && is(Some(separator), &["SET", ","])
+}
+
+fn starts_selected_item(before: &[&str]) -> bool {
+    is(clause(before), &["SELECT"]) && is(before.last(), &["SELECT", ","])
+}
+
+/// Whether a parenthesis after these tokens opens a row of the statement's own VALUES, and not of a subquery's.
+fn starts_inserted_row(before: &[&str]) -> bool {
+    let starts_row = is(clause(before), &["VALUES"]) && is(before.last(), &["VALUES", ","]);
+    starts_row && enclosing_parenthesis(before).is_none()
+}
+
+/// The index of the last parenthesis that is still open after these tokens.
+fn enclosing_parenthesis(tokens: &[&str]) -> Option<usize> {
+    unmatched(tokens.iter().rev(), ")", "(").map(|distance| tokens.len() - 1 - distance)
 }
 
 /// The position of the first `wanted` that no `opposite` pairs with.
@@ -88,7 +107,7 @@ fn clause<'a>(tokens: &'a [&'a str]) -> Option<&'a &'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::statement::parse_one;
+    use crate::statement::parse_one;
 
     #[test]
     fn decimal_stays_text_only_where_it_is_stored_cast_or_concatenated() {

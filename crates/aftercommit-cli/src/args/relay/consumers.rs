@@ -2,10 +2,10 @@
 
 use aftercommit::core::FailureStorage;
 use aftercommit::{RetryPolicy, Subscription};
+use aftercommit_diagnostics::command::CommandError;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use crate::config::{parse_binding, parse_storage};
-use crate::error::CliError;
 
 const HEADING: &str = "Required consumers";
 
@@ -37,7 +37,7 @@ pub(crate) struct Consumers {
 
 impl Consumers {
     /// With one consumer, its options may come in any order. With several, each option belongs to the `--consumer` before it.
-    pub(crate) fn subscriptions(&self) -> Result<Vec<Subscription>, CliError> {
+    pub(crate) fn subscriptions(&self) -> Result<Vec<Subscription>, CommandError> {
         let firsts = [
             self.sources.first().map(|it| it.0),
             self.failures.first().map(|it| it.0),
@@ -48,7 +48,7 @@ impl Consumers {
         {
             let what =
                 "with several consumers, put each --source, --binding and --failures after its --consumer";
-            return Err(CliError::Usage(what.to_owned()));
+            return Err(CommandError::Usage(what.to_owned()));
         }
         self.names.iter().enumerate().map(|(index, (_, name))| self.subscription(index, name)).collect()
     }
@@ -57,9 +57,9 @@ impl Consumers {
         self.failures.len() < self.names.len()
     }
 
-    fn subscription(&self, index: usize, name: &str) -> Result<Subscription, CliError> {
+    fn subscription(&self, index: usize, name: &str) -> Result<Subscription, CommandError> {
         let usage = |what: &str| {
-            CliError::Usage(format!("--consumer {name} {what}; repeat --consumer for each source"))
+            CommandError::Usage(format!("--consumer {name} {what}; repeat --consumer for each source"))
         };
         let [source] = self.of(index, &self.sources)[..] else {
             return Err(usage("needs exactly one --source"));
@@ -72,8 +72,8 @@ impl Consumers {
             _ => return Err(usage("has more than one --failures")),
         }
         for binding in self.of(index, &self.bindings) {
-            let binding =
-                parse_binding(binding).map_err(|reason| CliError::Usage(format!("--binding {reason}")))?;
+            let binding = parse_binding(binding)
+                .map_err(|reason| CommandError::Usage(format!("--binding {reason}")))?;
             subscription.bindings.push(binding);
         }
         Ok(subscription)

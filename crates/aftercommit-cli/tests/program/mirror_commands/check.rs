@@ -184,6 +184,8 @@ fn printed_setup_is_the_examples_and_each_harmful_change_of_it_is_named() {
     let flatten = "io.debezium.transforms.ExtractNewRecordState";
     for (changes, expected) in [
         (json!({"skipped.operations": null}), "TRUNCATE"),
+        (json!({"unavailable.value.placeholder": "__Debezium_unavailable_value"}), "stores the placeholder"),
+        (json!({"database.dbname": "Shop"}), "another database"),
         (json!({"snapshot.mode": "no_data"}), "no snapshot"),
         (json!({"decimal.handling.mode": "double"}), "rounded"),
         (json!({"time.precision.mode": "connect"}), "rounded"),

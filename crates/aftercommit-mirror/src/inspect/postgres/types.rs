@@ -3,10 +3,10 @@
 use aftercommit::core::Finding;
 use aftercommit::sql::sqlx;
 
-use crate::mirror::inspect::{EXCLUDE, Inexact, Inspection, column_place};
-use crate::mirror::pair::{Pair, is_restated};
-use crate::mirror::table::{Column, Kind};
-use crate::mirror::target::reader::Reader;
+use crate::inspect::{EXCLUDE, Inexact, Inspection, column_place};
+use crate::pair::{Pair, is_restated};
+use crate::table::{Column, Kind};
+use crate::target::reader::Reader;
 
 /// The types of [`Kind::Other`] that arrive as the text that PostgreSQL prints, also in an array.
 const STRINGS: &str =

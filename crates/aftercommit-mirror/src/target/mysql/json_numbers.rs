@@ -3,9 +3,9 @@
 
 use aftercommit::sql::sqlx::{self, MySqlConnection, Row as _};
 
-use crate::mirror::encode::Decimal;
-use crate::mirror::table::Kind;
-use crate::mirror::target::Rows;
+use crate::encode::Decimal;
+use crate::table::Kind;
+use crate::target::Rows;
 
 /// Up to this length, a number without an exponent has at most 15 digits, and is the quotient of two exact doubles.
 const MAX_EXACT_LENGTH: usize = 16;

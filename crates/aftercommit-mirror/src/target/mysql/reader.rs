@@ -8,9 +8,9 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, Row as _};
 use async_trait::async_trait;
 
 use super::{as_text, comparable, definition, find, join, json, query, text};
-use crate::mirror::change::Key;
-use crate::mirror::table::Column;
-use crate::mirror::target::reader::{Found, Keep, Located, Reader, Selection, texts};
+use crate::change::Key;
+use crate::table::Column;
+use crate::target::reader::{Found, Keep, Located, Reader, Selection, texts};
 
 const BEGIN: &str = "START TRANSACTION READ ONLY";
 

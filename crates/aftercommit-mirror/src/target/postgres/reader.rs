@@ -8,9 +8,9 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, Postgres, Row as _, Transactio
 use async_trait::async_trait;
 
 use super::{BY_INDEX, EXACT_OUTPUT, as_text, from_join, via, with_rows};
-use crate::mirror::change::Key;
-use crate::mirror::target::Target as _;
-use crate::mirror::target::reader::{Found, Keep, Located, Reader, Selection, texts};
+use crate::change::Key;
+use crate::target::Target as _;
+use crate::target::reader::{Found, Keep, Located, Reader, Selection, texts};
 
 /// Without `row_security`, a policy that hides rows is an error.
 const SETTINGS: &str =

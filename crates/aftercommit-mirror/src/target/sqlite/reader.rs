@@ -9,10 +9,10 @@ use aftercommit_diagnostics::DatabaseKind::Sqlite;
 use async_trait::async_trait;
 
 use super::{TABLE, bind, collate, from_join, statement, text};
-use crate::mirror::change::Key;
-use crate::mirror::table::Column;
-use crate::mirror::target::reader::{Found, Keep, Located, Reader, Selection, texts};
-use crate::mirror::target::{Target as _, list};
+use crate::change::Key;
+use crate::table::Column;
+use crate::target::reader::{Found, Keep, Located, Reader, Selection, texts};
+use crate::target::{Target as _, list};
 
 const KEY_ORDER: &str = "SELECT name FROM pragma_table_info($1) WHERE pk ORDER BY pk";
 
