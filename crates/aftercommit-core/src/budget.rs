@@ -113,10 +113,12 @@ impl Budget {
     pub fn store(&self, body: Bytes) -> Stored {
         let total = self.0.read_ahead.fetch_add(body.len(), Ordering::AcqRel) + body.len();
         let charge = Charge { budget: self.clone(), bytes: body.len(), is_delivered: false };
-        match (total > self.half()).then(|| self.0.spill.write(&body)).flatten() {
-            Some(spilled) => Stored(Place::File(spilled)),
-            None => Stored(Place::Memory { body, _charge: charge }),
+        if total > self.half()
+            && let Some(spilled) = self.0.spill.write(&body)
+        {
+            return Stored(Place::File(spilled));
         }
+        Stored(Place::Memory { body, _charge: charge })
     }
 
     /// Keeps a message until it is delivered. Blocks as [`store`](Self::store) does.

@@ -50,7 +50,7 @@ pub fn is_declared_structured(message: &Message) -> bool {
 
 /// Whether a message's parsed body is an event in structured mode.
 pub(crate) fn is_structured(message: &Message, body: &Value) -> bool {
-    body["specversion"].is_string() || body.is_object() && is_declared_structured(message)
+    body["specversion"].is_string() || (body.is_object() && is_declared_structured(message))
 }
 
 /// Parses an event in structured mode. Many producers send it as `application/json` or without a content type, so a

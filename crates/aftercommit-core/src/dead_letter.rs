@@ -222,10 +222,10 @@ fn value_text(value: &HeaderValue, out: &mut String) {
     let written = match value {
         HeaderValue::List(values) => {
             let _ = write!(out, "[{} values] ", values.len());
-            values.first().map_or(Ok(()), |first| {
+            if let Some(first) = values.first() {
                 value_text(first, out);
-                Ok(())
-            })
+            }
+            Ok(())
         }
         HeaderValue::Table(table) => table.iter().try_for_each(|(name, value)| {
             write!(out, "{name}:")?;

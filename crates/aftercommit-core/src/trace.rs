@@ -39,8 +39,10 @@ use crate::text::inert;
 /// Returns the headers with the caller's trace context added, unless they have one. An outbox store calls this in `append`.
 #[must_use]
 pub fn with_current_context(headers: &Headers) -> Cow<'_, Headers> {
-    let added = headers.get(TRACEPARENT).is_none().then(|| w3c::with_current(headers)).flatten();
-    added.map_or(Cow::Borrowed(headers), Cow::Owned)
+    if headers.get(TRACEPARENT).is_some() {
+        return Cow::Borrowed(headers);
+    }
+    w3c::with_current(headers).map_or(Cow::Borrowed(headers), Cow::Owned)
 }
 
 /// Creates the span of one handler call on the broker named `system`. It is a child of a single message's context, and

@@ -7,9 +7,15 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug)]
 pub struct Waiting<T, I> {
     ready: VecDeque<T>,
-    /// Keyed by due time; the counter keeps items with the same time distinct and in order.
-    held: BTreeMap<(I, u64), T>,
+    held: BTreeMap<HeldKey<I>, T>,
     counter: u64,
+}
+
+/// Ordered by due time; the number keeps items with the same time distinct and in order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct HeldKey<I> {
+    due: I,
+    number: u64,
 }
 
 impl<T, I> Default for Waiting<T, I> {
@@ -26,7 +32,7 @@ impl<T, I: Copy + Ord> Waiting<T, I> {
 
     /// Holds an item until `due`.
     pub fn hold(&mut self, item: T, due: I) {
-        self.held.insert((due, self.counter), item);
+        self.held.insert(HeldKey { due, number: self.counter }, item);
         self.counter += 1;
     }
 
@@ -65,13 +71,13 @@ impl<T, I: Copy + Ord> Waiting<T, I> {
     ) -> Result<Vec<T>, Option<I>> {
         let mut items = Vec::new();
         while items.len() < max {
-            let Some(entry) = self.held.first_entry().filter(|entry| entry.key().0 <= now) else { break };
+            let Some(entry) = self.held.first_entry().filter(|entry| entry.key().due <= now) else { break };
             items.push(entry.remove());
         }
         let candidates = self.ready.iter_mut().take(fresh.min(max - items.len()));
         let fresh = candidates.map_while(|item| admit(item).then_some(())).count();
         items.extend(self.ready.drain(..fresh));
-        if items.is_empty() { Err(self.held.keys().next().map(|key| key.0)) } else { Ok(items) }
+        if items.is_empty() { Err(self.held.keys().next().map(|key| key.due)) } else { Ok(items) }
     }
 
     /// Keeps only the items for which `keep` returns `true`.

@@ -12,9 +12,15 @@ const SEGMENT: u64 = 32 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Spill {
-    /// The file being appended to, and its length.
-    current: Mutex<(Weak<Mutex<File>>, u64)>,
+    current: Mutex<Segment>,
     is_failing: AtomicBool,
+}
+
+/// The file being appended to.
+#[derive(Debug, Default)]
+struct Segment {
+    file: Weak<Mutex<File>>,
+    len: u64,
 }
 
 /// A body in a file.
@@ -42,12 +48,12 @@ impl Spill {
 
     fn append(&self, body: &[u8]) -> io::Result<Spilled> {
         let mut current = lock(&self.current);
-        let (file, offset) = match current.0.upgrade() {
-            Some(file) if current.1 < SEGMENT => (file, current.1),
+        let (file, offset) = match current.file.upgrade() {
+            Some(file) if current.len < SEGMENT => (file, current.len),
             _ => (Arc::new(Mutex::new(tempfile::tempfile()?)), 0),
         };
         seek(&file, offset)?.write_all(body)?;
-        *current = (Arc::downgrade(&file), offset + body.len() as u64);
+        *current = Segment { file: Arc::downgrade(&file), len: offset + body.len() as u64 };
         Ok(Spilled { file, offset, len: body.len() })
     }
 }
