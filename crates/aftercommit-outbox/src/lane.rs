@@ -16,7 +16,7 @@ use aftercommit_core::{Signal, StoreError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::lane::batch::{InFlightBatch, InFlightBatches};
+use crate::lane::batch::{InFlightBatch, InFlightBatches, Resumed};
 use crate::lane::failed::OnFailed;
 use crate::lane::kind::LaneKind;
 use crate::lane::lease::Lease;
@@ -137,7 +137,7 @@ impl<S: OutboxStore> Lane<S> {
             kind: self.kind,
             refusals: Arc::clone(&self.refusals),
         };
-        let (answered, is_finished) = self.batches.send(batch, permit).await;
+        let Resumed { answered, is_finished } = self.batches.send(batch, permit).await;
         if !is_finished {
             self.scan.record_unfinished_batch();
         }

@@ -335,7 +335,8 @@ impl<S: OutboxStore> Relay<S> {
                 stop.clone(),
             );
             route_check.start().await?;
-            (routes, prune_limit) = (Some(route_check.signal()), route_check.prune_limit());
+            routes = Some(route_check.signal());
+            prune_limit = route_check.prune_limit();
             signals.push(route_check.signal());
             tasks.spawn(route_check.run());
         }

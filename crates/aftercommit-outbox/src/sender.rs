@@ -65,8 +65,10 @@ struct IsolationState {
     remaining: usize,
     /// How many isolated publishes in a row were unanswered.
     consecutive_failures: u32,
-    /// Whether a full scan found no fresh events, and no retries.
-    nothing_is_due: [bool; 2],
+    /// Whether a full scan found no fresh events.
+    found_no_fresh: bool,
+    /// Whether a full scan found no retries.
+    found_no_retries: bool,
     last_response: Option<Instant>,
 }
 
@@ -201,7 +203,8 @@ impl Sender {
                 isolation.consecutive_failures = isolation.consecutive_failures.saturating_add(1);
             } else {
                 isolation.remaining += suspects;
-                isolation.nothing_is_due = [false; 2];
+                isolation.found_no_fresh = false;
+                isolation.found_no_retries = false;
             }
             return;
         }
@@ -221,9 +224,9 @@ impl Sender {
         if !permit.is_isolated() || isolation.consecutive_failures > 0 {
             return;
         }
-        let [fresh, retry] = isolation.nothing_is_due;
-        isolation.nothing_is_due = [fresh || kind != LaneKind::Retry, retry || kind != LaneKind::Fresh];
-        if isolation.nothing_is_due == [true; 2] {
+        isolation.found_no_fresh |= matches!(kind, LaneKind::Fresh | LaneKind::All);
+        isolation.found_no_retries |= matches!(kind, LaneKind::Retry | LaneKind::All);
+        if isolation.found_no_fresh && isolation.found_no_retries {
             isolation.remaining = 0;
         }
     }

@@ -27,8 +27,13 @@ use crate::store::{Claimed, OutboxStore, Token};
 /// How often results are recorded while other events are still in flight.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The number of events that are answered when the lane continues, and whether the batch has ended.
-type Resumed = (usize, bool);
+/// The state of a batch when its lane continues.
+#[derive(Default)]
+pub(crate) struct Resumed {
+    /// The number of events to which the broker has responded.
+    pub(crate) answered: usize,
+    pub(crate) is_finished: bool,
+}
 
 pub(crate) struct InFlightBatch<S> {
     pub(crate) store: RetryingStore<S>,
@@ -86,11 +91,12 @@ impl<S: OutboxStore> InFlightBatch<S> {
                 sender.stalled().remove_recovered(&self.events, &known);
             }
             let none_is_queued = progress.queued.load(Ordering::Relaxed) == 0;
-            if (is_done || none_is_queued && !(is_isolated && self.needs_isolation()))
-                && let Some((_permit, resume)) = waiting.take()
-            {
+            let must_stay_isolated = || is_isolated && self.needs_isolation();
+            let may_resume = is_done || (none_is_queued && !must_stay_isolated());
+            if may_resume && let Some((_permit, resume)) = waiting.take() {
+                let answered = known.iter().filter(|outcome| outcome.is_answered()).count();
                 // The lane may have ended.
-                let _ = resume.send((known.iter().filter(|outcome| outcome.is_answered()).count(), is_done));
+                let _ = resume.send(Resumed { answered, is_finished: is_done });
             }
             if is_done {
                 return;
@@ -104,9 +110,9 @@ impl<S: OutboxStore> InFlightBatch<S> {
         let last_events: HashSet<_> = runs.iter().filter_map(|run| run.events.last()).collect();
         outcomes.iter().any(|outcome| {
             let has_aggregate = self.events[outcome.index].message.aggregate_id.is_some();
-            let ends_run =
-                matches!(outcome.result, Some(Ok(()))) && (is_done || last_events.contains(&outcome.index));
-            !outcome.is_sent() || has_aggregate && ends_run
+            let is_confirmed = matches!(outcome.result, Some(Ok(())));
+            let ends_run = is_confirmed && (is_done || last_events.contains(&outcome.index));
+            !outcome.is_sent() || (has_aggregate && ends_run)
         })
     }
 

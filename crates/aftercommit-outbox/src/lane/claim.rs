@@ -89,7 +89,8 @@ impl<S: OutboxStore> Lane<S> {
         destinations: Destinations<'_>,
     ) -> Result<(Vec<Claimed>, bool), StoreError> {
         let mut wanted = ClaimRequest::new(limit, &self.settings.orders);
-        (wanted.newer_than, wanted.destinations) = (newer_than, destinations);
+        wanted.newer_than = newer_than;
+        wanted.destinations = destinations;
         wanted.refused = match self.kind {
             LaneKind::Fresh => Some(false),
             LaneKind::Retry => Some(true),

@@ -53,7 +53,9 @@ impl ScanWindow {
     pub(crate) fn newer_than(&self) -> Option<Duration> {
         let mut shared = self.shared();
         let rescans = self.rescan.0.load(Ordering::Relaxed);
-        if std::mem::replace(&mut shared.rescans_seen, rescans) != rescans || self.has_more {
+        let is_rescan_requested = rescans != shared.rescans_seen;
+        shared.rescans_seen = rescans;
+        if is_rescan_requested || self.has_more {
             return None;
         }
         let (started, took) = shared.exhaustive_scan?;

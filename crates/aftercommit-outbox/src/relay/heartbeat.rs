@@ -47,7 +47,8 @@ impl<S: OutboxStore> Heartbeats<S> {
         while !sent.has_stopped {
             let current = self.describe(&sent.conditions);
             if current != sent || Instant::now() >= due {
-                (sent, due) = (current, Instant::now() + HEARTBEAT_INTERVAL);
+                sent = current;
+                due = Instant::now() + HEARTBEAT_INTERVAL;
                 match self.store.record_heartbeat(&sent).await {
                     Ok(()) if sent.has_stopped => {}
                     Ok(()) => {
@@ -76,7 +77,8 @@ impl<S: OutboxStore> Heartbeats<S> {
             (ConditionKind::ScheduledInaccessible, self.scheduled.reason()),
         ];
         let mut heartbeat = RelayHeartbeat::default();
-        (heartbeat.id, heartbeat.has_stopped) = (self.id.clone(), self.stop.is_cancelled());
+        heartbeat.id = self.id.clone();
+        heartbeat.has_stopped = self.stop.is_cancelled();
         heartbeat.target = Some(self.target.clone());
         heartbeat.conditions.extend(observed.into_iter().filter_map(|(kind, reason)| {
             Some(Condition::new(kind, &reason?, OffsetDateTime::now_utc()).continuing(previous))

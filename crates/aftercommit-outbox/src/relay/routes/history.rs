@@ -100,13 +100,20 @@ impl History {
         if self.has_gap() {
             // Another relay may have closed the gap during the check, and be publishing its events.
             let is_current = self.load().await?.version == before.version;
-            if !is_current || self.has_gap() && !self.republish(stop).await? {
+            if !is_current {
                 return Ok(());
+            }
+            if self.has_gap() {
+                let is_complete = self.republish(stop).await?;
+                if !is_complete {
+                    return Ok(());
+                }
             }
         }
         let recorded = self.store.record_verified(&self.route, before.time, before.version).await;
         self.unless_inaccessible(recorded)?;
-        (self.verified_at, self.gap) = (Some(before.time), Gap::None);
+        self.verified_at = Some(before.time);
+        self.gap = Gap::None;
         Ok(())
     }
 
