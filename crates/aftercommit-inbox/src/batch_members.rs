@@ -151,9 +151,11 @@ impl Received {
         let [is_first, is_free, is_original_new] =
             [&self.receipt, &self.reservation, &self.original].map(|id| new.binary_search(id).is_ok());
         // A copy does not arrive together with its own original.
-        let collides = !is_free || self.is_second || self.is_copy() && is_original_new;
+        let meets_other_original = self.is_copy() && is_original_new;
+        let collides = !is_free || self.is_second || meets_other_original;
         // A free reservation does not show that a copy's original was not applied.
-        (self.may_have_identical() && is_first && (collides || !self.is_copy())).then_some(collides)
+        let is_conclusive = collides || !self.is_copy();
+        (self.may_have_identical() && is_first && is_conclusive).then_some(collides)
     }
 
     /// The records that show whether a redelivery or duplicate is ambiguous.
@@ -165,7 +167,7 @@ impl Received {
         let [is_shared, is_acknowledged, is_reserved, has_receipt] =
             self.evidence().map(|id| found.contains(id));
         let is_reserved_by_other = !self.is_copy() && is_reserved && !has_receipt;
-        is_shared || is_reserved_by_other || self.is_new() && is_acknowledged
+        is_shared || is_reserved_by_other || (self.is_new() && is_acknowledged)
     }
 }
 
@@ -185,7 +187,8 @@ async fn write(
             ids.iter().zip(claimed).filter(|(_, is_new)| *is_new).map(|(id, _)| (*id).clone()),
         );
         let count = ids.len();
-        ids.extend(members.iter().filter(|it| it.collides(&new) == Some(true)).map(|it| &it.marker));
+        let colliding = members.iter().filter(|it| it.collides(&new).unwrap_or(false));
+        ids.extend(colliding.map(|it| &it.marker));
         // A receipt must not commit without the marker of its collision.
         if ids.len() == count && !new.is_empty() {
             return session.prove_and_commit(consumer, &Vec::from_iter(&new)).await.map(|()| new);
@@ -239,15 +242,13 @@ async fn check_duplicates(
     let found = find(session, consumer, evidence).await?;
     let finding = |it: &Received| {
         if it.is_marked(&found) {
-            Finding::Ambiguous
-        } else if it.may_have_identical()
-            && it.is_new()
-            && !state(&it.member).was_deferred.swap(true, Ordering::Relaxed)
-        {
-            Finding::Release(Redelivery::After(RECHECK))
-        } else {
-            Finding::Skip
+            return Finding::Ambiguous;
         }
+        if !it.may_have_identical() || !it.is_new() {
+            return Finding::Skip;
+        }
+        let was_deferred = state(&it.member).was_deferred.swap(true, Ordering::Relaxed);
+        if was_deferred { Finding::Skip } else { Finding::Release(Redelivery::After(RECHECK)) }
     };
     Ok(members.iter().map(finding).collect())
 }

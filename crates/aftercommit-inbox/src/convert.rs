@@ -71,7 +71,7 @@ pub(crate) fn restore_fields(message: &mut Arc<Message>, settings: &Settings, co
     // Another consumer's diagnostics, which its handler forwarded, describe another publish.
     let is_own_retry =
         message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
-    if let Some(first) = is_own_retry.then(|| origin::recorded(&message.headers)).flatten() {
+    if is_own_retry && let Some(first) = origin::recorded(&message.headers) {
         Arc::make_mut(message).origin = first;
     }
     if let Some(event) = cloud_event(message, settings) {

@@ -12,7 +12,10 @@ use crate::panic::lock;
 #[derive(Default)]
 pub(super) struct InFlight(Mutex<HashMap<MessageId, CancellationToken>>);
 
-pub(super) struct Turn<'a>(&'a InFlight, &'a MessageId);
+pub(super) struct Turn<'a> {
+    in_flight: &'a InFlight,
+    id: &'a MessageId,
+}
 
 impl InFlight {
     /// Cancel safe.
@@ -20,19 +23,23 @@ impl InFlight {
         while let Some(ended) = self.try_enter(id) {
             ended.cancelled().await;
         }
-        Turn(self, id)
+        Turn { in_flight: self, id }
     }
 
     /// Returns the token of the call that has the id, if there is one.
     fn try_enter(&self, id: &MessageId) -> Option<CancellationToken> {
         let mut calls = lock(&self.0);
-        calls.get(id).cloned().or_else(|| calls.insert(id.clone(), CancellationToken::new()))
+        if let Some(ended) = calls.get(id) {
+            return Some(ended.clone());
+        }
+        calls.insert(id.clone(), CancellationToken::new());
+        None
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let ended = lock(&self.0.0).remove(self.1);
+        let ended = lock(&self.in_flight.0).remove(self.id);
         ended.inspect(CancellationToken::cancel);
     }
 }

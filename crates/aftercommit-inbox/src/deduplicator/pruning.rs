@@ -34,8 +34,8 @@ pub(super) fn spawn(
             // The first report only reads the database's clock.
             let is_first = report.consumed_through.is_none();
             if let Ok(recorded) = &recorded {
-                (report.delivered_through, report.consumed_through) =
-                    (Some(recorded.now), Some(recorded.now));
+                report.delivered_through = Some(recorded.now);
+                report.consumed_through = Some(recorded.now);
                 if is_first {
                     continue;
                 }

@@ -33,7 +33,8 @@ pub fn cause(error: &str) -> String {
         let uuid = rest.get(..UUID_LENGTH).filter(|text| uuid::Uuid::try_parse(text).is_ok());
         let word = uuid.or_else(|| rest.split(|c: char| !c.is_ascii_alphanumeric()).next()).unwrap_or(rest);
         cause.push_str(&if uuid.is_some() { UUID.to_owned() } else { normalise(word, previous) });
-        (rest, previous) = (&rest[word.len()..], word);
+        rest = &rest[word.len()..];
+        previous = word;
     }
     cause + rest
 }

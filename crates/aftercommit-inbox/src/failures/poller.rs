@@ -170,7 +170,9 @@ impl Poller {
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
         let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
-        if is_due && limits.rows > 0 || self.request.renew || !self.request.release.is_empty() {
+        let may_load = is_due && limits.rows > 0;
+        let must_update_leases = self.request.renew || !self.request.release.is_empty();
+        if may_load || must_update_leases {
             self.lease(limits).await?;
             // A released key may be due at any time.
             next_due = Duration::ZERO;
@@ -189,9 +191,8 @@ impl Poller {
         let limits = self.room();
         let room = limits.rows.min(limits.keys);
         let wanted = lock(&storage.schedule.replay).take_if(|_| room > 0);
-        let Some((mut wanted, auto_replays)) = wanted.zip(storage.auto_replays.as_deref()) else {
-            return Ok(());
-        };
+        let Some(mut wanted) = wanted else { return Ok(()) };
+        let Some(auto_replays) = storage.auto_replays.as_deref() else { return Ok(()) };
         let mut bytes = 0;
         let fitting = wanted.rows.iter().take(room).take_while(|row| {
             let has_room = bytes < limits.bytes;
@@ -246,8 +247,10 @@ impl Poller {
         let bytes = self.loaded.bytes.load(Ordering::Acquire);
         let keys = self.unfinished_keys();
         let is_serial = self.request.limits.is_serial;
+        let is_full = bytes >= self.storage.max_bytes || keys >= self.window.keys();
         // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
-        if bytes >= self.storage.max_bytes || keys >= self.window.keys() || is_serial && keys > 0 {
+        let awaits_release = is_serial && keys > 0;
+        if is_full || awaits_release {
             return self.no_room();
         }
         let rows = self.window.room(rows, keys);
@@ -279,7 +282,8 @@ impl Poller {
     }
 
     async fn lease(&mut self, limits: Limits) -> Result<(), StoreError> {
-        (self.request.keep, self.request.limits) = (self.leases.keys().copied().collect(), limits);
+        self.request.keep = self.leases.keys().copied().collect();
+        self.request.limits = limits;
         let began = Instant::now();
         let leased = self.storage.store.lease(&self.storage.scope, &self.request).await?;
         if self.request.renew || self.leases.is_empty() {

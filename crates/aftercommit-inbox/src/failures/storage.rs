@@ -124,8 +124,9 @@ fn key_function(scope: &Scope, settings: &Settings) -> Option<(String, DeriveKey
     let derive: DeriveKeys = Box::new(move |messages| {
         let shared = Arc::clone(&shared);
         Box::pin(async move {
+            let (scope, settings) = &*shared;
+            let key = scope.key_id(b"");
             // The hooks take deliveries. No poller knows this lease, so dropping them has no effect.
-            let ((scope, settings), key) = (&*shared, shared.0.key_id(b""));
             let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
             let mut rows =
                 Vec::from_iter(messages.into_iter().map(|it| lease.deliver(DueRow::new(0, key, it))));

@@ -27,7 +27,8 @@ impl Window {
     pub(super) fn record(&mut self, settled: usize) {
         self.settled[1] += settled;
         if self.began.elapsed() >= PERIOD {
-            (self.began, self.settled) = (Instant::now(), [self.settled[1], 0]);
+            self.began = Instant::now();
+            self.settled = [self.settled[1], 0];
         }
     }
 

@@ -295,6 +295,9 @@ impl Run<'_> {
                 (Err(error), _) => failure = failure.or(Some(error)),
             }
         }
-        failure.map_or(Ok(()), Err)
+        match failure {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }

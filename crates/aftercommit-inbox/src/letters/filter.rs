@@ -119,17 +119,16 @@ impl DeadLetterFilter {
         let is = |wanted: &Option<String>, found: Option<&str>| {
             wanted.as_deref().is_none_or(|wanted| found == Some(wanted))
         };
+        let has_error = |text: &str| {
+            let Some(error) = &letter.error else { return false };
+            contains(error, text) || contains(&cause(error), text)
+        };
         self.class.is_none_or(|class| letter.class == Some(class))
             && is(&self.event_type, letter.event_type.as_deref())
             && is(&self.message_id, letter.message_id.as_ref().map(|id| id.as_str()))
             && is(&self.position, letter.position.as_deref())
             && self.key.as_ref().is_none_or(|key| letter.ordering_key.as_ref() == Some(key))
-            && self.error.as_ref().is_none_or(|text| {
-                letter
-                    .error
-                    .as_ref()
-                    .is_some_and(|error| contains(error, text) || contains(&cause(error), text))
-            })
+            && self.error.as_deref().is_none_or(has_error)
             && self.older_than.is_none_or(|min| age.is_some_and(|age| age > min))
             && self.newer_than.is_none_or(|max| age.is_some_and(|age| age <= max))
     }

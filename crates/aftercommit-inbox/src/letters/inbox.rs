@@ -58,7 +58,8 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
         let Self { store, consumer } = self;
         let Some(all) = ids(&[replayed, discarded].concat()) else { return Ok(()) };
         retry_conflicts(|| async { store.open().await?.forget_attempts_of(consumer, &all).await }).await?;
-        let Some((admin, ids)) = store.failure_admin().zip(ids(discarded)) else { return Ok(()) };
+        let Some(admin) = store.failure_admin() else { return Ok(()) };
+        let Some(ids) = ids(discarded) else { return Ok(()) };
         retry_conflicts(|| admin.forget_leases(consumer, &ids)).await
     }
 }

@@ -12,10 +12,13 @@ type Published = Option<Result<Receipt, PublishError>>;
 /// Returns a result for each message.
 pub(super) async fn publish(publisher: &dyn Publisher, messages: Vec<Outgoing>) -> Vec<Published> {
     let mut results: Vec<Published> = messages.iter().map(|_| None).collect();
-    let (mut chains, mut by_key) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let mut chains = BTreeMap::<_, Vec<_>>::new();
+    let mut by_key = BTreeMap::new();
     for (index, (outgoing, result)) in messages.iter().zip(&mut results).enumerate() {
-        let first =
-            ordering_key::of(&outgoing.message).map_or(index, |key| *by_key.entry(key).or_insert(index));
+        let first = match ordering_key::of(&outgoing.message) {
+            Some(key) => *by_key.entry(key).or_insert(index),
+            None => index,
+        };
         chains.entry(first).or_default().push((outgoing, result));
     }
     if chains.len() < messages.len()
@@ -30,7 +33,8 @@ pub(super) async fn publish(publisher: &dyn Publisher, messages: Vec<Outgoing>) 
 
 async fn one_at_a_time(publisher: &dyn Publisher, chain: Vec<(&Outgoing, &mut Published)>) {
     for (outgoing, result) in chain {
-        if result.insert(publisher.publish(outgoing.clone()).await).is_err() {
+        let published = result.insert(publisher.publish(outgoing.clone()).await);
+        if published.is_err() {
             break;
         }
     }

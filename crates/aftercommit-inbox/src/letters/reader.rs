@@ -140,7 +140,8 @@ impl Reader {
     /// Continues a scan that has stopped early, without its filter.
     pub(super) fn resume(&mut self) {
         self.end.take_if(|end| *end != End::Silence);
-        (self.filter, self.idle_timeout) = (DeadLetterFilter::new(), self.idle_timeout.min(READ_AHEAD_IDLE));
+        self.filter = DeadLetterFilter::new();
+        self.idle_timeout = self.idle_timeout.min(READ_AHEAD_IDLE);
     }
 
     /// Records a republished copy. It and whatever follows it are left for a later scan, so that this one ends.
@@ -288,9 +289,15 @@ async fn wait_idle(health: &Signal, idle_timeout: Duration) -> Result<(), String
     loop {
         sleep(TICK).await;
         match health.reason() {
-            None => (up, down) = (up + TICK, Duration::ZERO),
+            None => {
+                up += TICK;
+                down = Duration::ZERO;
+            }
             Some(reason) if down >= STALL_TIMEOUT => return Err(reason),
-            Some(_) => (up, down) = (Duration::ZERO, down + TICK),
+            Some(_) => {
+                up = Duration::ZERO;
+                down += TICK;
+            }
         }
         if up >= idle_timeout && down.is_zero() {
             return Ok(());

@@ -66,9 +66,10 @@ impl Skipped {
             if copies.is_empty() {
                 return Ok(());
             }
-            (self.has_moved, self.is_stuck) = (true, true);
+            self.has_moved = true;
+            self.is_stuck = true;
             let mut acks = Vec::new();
-            let mut failure = None;
+            let mut first_copy_error = None;
             for copied in join_all(copies).await {
                 match copied {
                     Ok((rank, receipt)) => {
@@ -80,11 +81,19 @@ impl Skipped {
                         let evidence = Evidence::new(&delivery, EvidenceKind::Parked(receipt));
                         acks.push(settle(delivery, evidence));
                     }
-                    Err(error) => failure = failure.or(Some(LettersError::NotMoved(error))),
+                    Err(error) => {
+                        first_copy_error.get_or_insert(error);
+                    }
                 }
             }
-            let unsettled = join_all(acks).await.into_iter().find_map(Result::err);
-            failure.or(unsettled.map(LettersError::NotSettled)).map_or(Ok(()), Err)?;
+            // The dead letters that were copied are acknowledged even if another copy has failed.
+            let first_ack_error = join_all(acks).await.into_iter().find_map(Result::err);
+            if let Some(error) = first_copy_error {
+                return Err(LettersError::NotMoved(error));
+            }
+            if let Some(error) = first_ack_error {
+                return Err(LettersError::NotSettled(error));
+            }
             self.is_stuck = false;
         }
     }
@@ -97,7 +106,8 @@ impl Skipped {
     ) -> Result<(), LettersError> {
         let blocks_offset =
             self.by_rank.values().chain(reader.waiting()).any(|entry| entry.arrival < self.last_removed);
-        if self.is_stuck || !(self.has_moved || blocks_offset) {
+        let must_move = self.has_moved || blocks_offset;
+        if self.is_stuck || !must_move {
             return Ok(());
         }
         reader.resume();

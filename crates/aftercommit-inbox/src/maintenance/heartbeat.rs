@@ -37,7 +37,8 @@ impl Maintenance {
                 {
                     tracing::debug!(error = %inert(chain(&error)), "failed to record the conditions");
                 }
-                (instance, due) = (current, self.settings.ticks.next(INTERVAL));
+                instance = current;
+                due = self.settings.ticks.next(INTERVAL);
                 if let Err(error) = store.heartbeat(&instance).await {
                     // The lanes report an unavailable database.
                     tracing::debug!(error = %inert(chain(&error)), "failed to record a heartbeat");
@@ -75,7 +76,10 @@ impl Maintenance {
             dead_lettered: totals[2] - reported[2],
         };
         match store.record_activity(&activity).await {
-            Ok(()) => (*reported, *due) = (totals, self.settings.ticks.next(Duration::from_mins(1))),
+            Ok(()) => {
+                *reported = totals;
+                *due = self.settings.ticks.next(Duration::from_mins(1));
+            }
             Err(error) => tracing::debug!(error = %inert(chain(&error)), "failed to record the activity"),
         }
     }
@@ -84,7 +88,10 @@ impl Maintenance {
     fn time_without_progress(&self, (settled, since): &mut (u64, Instant)) -> Duration {
         let total = self.metrics.settlements();
         let lag = self.health.status().lag;
-        if std::mem::replace(settled, total) != total || lag.unwrap_or(0) == 0 || self.health.pause.any() {
+        let has_progressed = total != *settled;
+        *settled = total;
+        let has_lag = lag.is_some_and(|lag| lag != 0);
+        if has_progressed || !has_lag || self.health.pause.any() {
             *since = Instant::now();
         }
         since.elapsed()

@@ -39,10 +39,11 @@ impl Maintenance {
     pub(crate) fn rebuild_obstacle(&self) -> Option<String> {
         let cannot_pause =
             "operators cannot pause it; grant it the privileges on inbox_pauses and inbox_instances";
-        self.settings
-            .rebuild_obstacle
-            .clone()
-            .or_else(|| (!self.has_control_tables).then(|| cannot_pause.to_owned()))
+        match &self.settings.rebuild_obstacle {
+            Some(obstacle) => Some(obstacle.clone()),
+            None if !self.has_control_tables => Some(cannot_pause.to_owned()),
+            None => None,
+        }
     }
 
     pub(super) async fn follow_pause(&self, store: &dyn ConsumerControl) {

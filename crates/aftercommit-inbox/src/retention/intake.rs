@@ -75,8 +75,8 @@ impl Intake {
 
     pub(crate) fn set_capabilities(&self, capabilities: &Capabilities) {
         let mut state = lock(&self.0);
-        (state.counts.prefetch, state.is_fifo) =
-            (capabilities.prefetch as u64, capabilities.order == Order::PerSource);
+        state.counts.prefetch = capabilities.prefetch as u64;
+        state.is_fifo = capabilities.order == Order::PerSource;
     }
 
     pub(crate) fn track(self: &Arc<Self>, deliveries: Vec<Delivery>) -> Vec<Delivery> {
@@ -91,7 +91,7 @@ impl Intake {
             counts.received += 1;
             counts.received_in_order +=
                 u64::from(*is_fifo && !has_priority && delivery.redelivered == Redelivered::No);
-            delivery.map_acker(|acker| Box::new(Tracked(acker, guard)))
+            delivery.map_acker(|acker| Box::new(Tracked { acker, guard }))
         };
         deliveries.into_iter().map(track).collect()
     }
@@ -136,26 +136,29 @@ impl Drop for Unsettled {
     }
 }
 
-struct Tracked(Box<dyn Acker>, Unsettled);
+struct Tracked {
+    acker: Box<dyn Acker>,
+    guard: Unsettled,
+}
 
 #[async_trait]
 impl Acker for Tracked {
     #[expect(clippy::disallowed_methods, reason = "a decorator only forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        let result = self.0.ack().await;
-        self.1.finish(result.is_err());
+        let result = self.acker.ack().await;
+        self.guard.finish(result.is_err());
         result
     }
 
     /// A delayed message had no inbox record a moment ago, and the retention exceeds its delay.
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
-        let result = self.0.give_back(when).await;
-        self.1.finish(result.is_err() || when == Redelivery::Now);
+        let result = self.acker.give_back(when).await;
+        self.guard.finish(result.is_err() || when == Redelivery::Now);
         result
     }
 
     fn is_lost(&self) -> bool {
-        self.0.is_lost()
+        self.acker.is_lost()
     }
 }
 

@@ -51,7 +51,8 @@ impl Prune {
             match batch {
                 Ok(records) if has_records => {
                     total.records += records;
-                    (has_records, conflicts) = (cursor.is_some(), 0);
+                    has_records = cursor.is_some();
+                    conflicts = 0;
                 }
                 Ok(attempts) => {
                     total.attempts += attempts;

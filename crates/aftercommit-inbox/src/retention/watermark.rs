@@ -23,12 +23,19 @@ pub(crate) struct Watermark {
     pub(crate) is_acknowledged: bool,
     pub(crate) redelivery_delay: Duration,
     /// Those that the subscription has not passed, the oldest first.
-    samples: VecDeque<(OffsetDateTime, End)>,
+    samples: VecDeque<Sample>,
     /// The last known position of each partition with a backlog. An unavailable one may be missing from a sample.
     behind: BTreeMap<String, Position>,
     settling: Option<Settling>,
     losses: u64,
     is_interrupted: bool,
+}
+
+/// Where the source ended at some time.
+#[derive(Debug)]
+struct Sample {
+    at: OffsetDateTime,
+    end: End,
 }
 
 #[derive(Debug)]
@@ -50,7 +57,8 @@ struct Settling {
 impl Watermark {
     /// Notes that the instance is not ready, and so may be losing deliveries that it has not seen.
     pub(crate) const fn interrupt(&mut self) {
-        (self.is_interrupted, self.settling) = (true, None);
+        self.is_interrupted = true;
+        self.settling = None;
     }
 
     pub(crate) const fn has_unreported_loss(&self, counts: Counts) -> bool {
@@ -86,13 +94,14 @@ impl Watermark {
             _ => return,
         };
         self.add_sample(at, end);
-        if let Some(newest) = self.samples.iter().rposition(|(_, end)| self.has_passed(end, counts)) {
-            self.delivered_through = self.samples.drain(..=newest).next_back().map(|(at, _)| at);
+        if let Some(newest) = self.samples.iter().rposition(|sample| self.has_passed(&sample.end, counts)) {
+            self.delivered_through = self.samples.drain(..=newest).next_back().map(|sample| sample.at);
         }
         // A standby instance receives nothing that it could count. A later time is from a clock that has since been set back.
         let delivered = self.delivered_through.max(delivered.filter(|delivered| *delivered <= at));
         if self.is_acknowledged {
-            (self.consumed_through, self.is_interrupted) = (delivered, false);
+            self.consumed_through = delivered;
+            self.is_interrupted = false;
         } else {
             self.settle(counts, delivered);
         }
@@ -105,11 +114,11 @@ impl Watermark {
     }
 
     fn add_sample(&mut self, at: OffsetDateTime, end: End) {
-        self.samples.push_back((at, end));
+        self.samples.push_back(Sample { at, end });
         // Thins out the densest place, so that a long backlog is still passed in even steps.
         if self.samples.len() > MAX_SAMPLES
             && let Some(index) =
-                (1..MAX_SAMPLES).min_by_key(|index| self.samples[index + 1].0 - self.samples[index - 1].0)
+                (1..MAX_SAMPLES).min_by_key(|index| self.samples[index + 1].at - self.samples[index - 1].at)
         {
             self.samples.remove(index);
         }
@@ -125,7 +134,9 @@ impl Watermark {
     }
 
     fn settle(&mut self, counts: Counts, delivered: Option<OffsetDateTime>) {
-        if std::mem::replace(&mut self.losses, counts.losses) != counts.losses || self.is_interrupted {
+        let has_new_losses = counts.losses != self.losses;
+        self.losses = counts.losses;
+        if has_new_losses || self.is_interrupted {
             return self.interrupt();
         }
         if let Some(settled) = self.settling.take_if(|settling| settling.is_settled) {

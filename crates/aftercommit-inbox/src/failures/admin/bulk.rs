@@ -99,7 +99,8 @@ impl Run<'_> {
                 due += interval * self.summary.count(&outcome);
                 progress(&entry.letter, outcome, &self.summary);
             }
-            (span.first, left) = (last.row + 1, left - batch.len());
+            span.first = last.row + 1;
+            left -= batch.len();
         }
         Ok(Some(End::Silence))
     }
