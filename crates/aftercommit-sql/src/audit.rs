@@ -145,12 +145,14 @@ fn decode(row: &Row) -> AuditEntry {
     let AuditEntry { change, progress, .. } = &mut entry;
     [change.operator, change.origin, change.action, change.target, progress.note] =
         [1, 2, 3, 4, 10].map(|column| row.string(column));
-    (change.message_id, change.selected) =
-        (row.text(5).map(str::to_owned), row.int(6).map(i64::unsigned_abs));
+    change.message_id = row.text(5).map(str::to_owned);
+    change.selected = row.int(6).map(i64::unsigned_abs);
     let status = Status::ALL.iter().find(|status| Some(status.as_str()) == row.text(7));
     progress.status = status.copied().unwrap_or(Status::Interrupted);
     [progress.changed, progress.kept] = [8, 9].map(|column| row.count(column));
-    (entry.id, entry.stopped_by) = (row.int(0).unwrap_or_default(), row.text(11).map(str::to_owned));
-    (entry.started_at, entry.updated_at) = (row.time(12), row.time(13));
+    entry.id = row.int(0).unwrap_or_default();
+    entry.stopped_by = row.text(11).map(str::to_owned);
+    entry.started_at = row.time(12);
+    entry.updated_at = row.time(13);
     entry
 }

@@ -74,6 +74,7 @@ impl Clock {
 
 /// Parses RFC 3339, or the format of SQLite's date functions as UTC. Any other format, written by another program, gives `None`.
 pub(crate) fn parse_time(text: &str) -> Option<OffsetDateTime> {
-    let (text, parse) = (text.replacen(' ', "T", 1), |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok());
+    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
+    let text = text.replacen(' ', "T", 1);
     parse(&text).or_else(|| parse(&format!("{text}Z")))
 }

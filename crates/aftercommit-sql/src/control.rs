@@ -243,13 +243,16 @@ pub(crate) async fn if_allowed(
 
 pub(crate) fn decode_pause(row: &Row) -> Pause {
     let mut pause = Pause::default();
-    (pause.consumer, pause.reason, pause.since) = (row.string(0), row.string(1), row.time(2));
+    pause.consumer = row.string(0);
+    pause.reason = row.string(1);
+    pause.since = row.time(2);
     pause
 }
 
 pub(crate) fn decode_activity(row: &Row) -> Activity {
     let mut it = Activity::default();
-    (it.consumer, it.source) = (row.string(0), row.string(1));
+    it.consumer = row.string(0);
+    it.source = row.string(1);
     it.failures = if row.is_true(2) { FailureStorage::Database } else { FailureStorage::Broker };
     [it.minutes_ago, it.handled, it.retried, it.dead_lettered] = [3, 4, 5, 6].map(|column| row.count(column));
     it
@@ -263,7 +266,8 @@ pub(crate) fn decode_instance(row: &Row) -> Instance {
         .copied()
         .find(|state| Some(state.as_str()) == row.text(3))
         .unwrap_or_default();
-    (instance.lag, instance.last_error) = (row.int(4).map(i64::unsigned_abs), row.text(5).map(str::to_owned));
+    instance.lag = row.int(4).map(i64::unsigned_abs);
+    instance.last_error = row.text(5).map(str::to_owned);
     [instance.last_error_at, instance.started_at, instance.seen_at] =
         [6, 7, 8].map(|column| row.time(column));
     instance

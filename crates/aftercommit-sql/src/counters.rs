@@ -31,7 +31,8 @@ pub(crate) async fn read(
     let sql = format!("SELECT failures, starts, last_error FROM {{attempts}} WHERE {row}");
     let mut counters = Counters::default();
     if let Some(row) = db.read_and_recover("reading attempt counters", &sql).await?.first() {
-        (counters.failures, counters.starts) = (row.small_count(0), row.small_count(1));
+        counters.failures = row.small_count(0);
+        counters.starts = row.small_count(1);
         counters.last_error = row.text(2).map(str::to_owned);
     }
     Ok(counters)

@@ -153,7 +153,8 @@ impl FailureStore for FailureTables {
 fn pending(rows: &[Row]) -> Pending {
     let mut pending = Pending::default();
     if let Some(row) = rows.first() {
-        (pending.next_due, pending.has_early) = (row.int(0).map(duration), row.is_true(1));
+        pending.next_due = row.int(0).map(duration);
+        pending.has_early = row.is_true(1);
     }
     pending
 }

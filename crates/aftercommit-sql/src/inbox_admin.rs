@@ -92,13 +92,20 @@ pub(crate) async fn list(
 fn entry(row: &Row) -> InboxEntry {
     let mut entry = InboxEntry::default();
     let text = |column| row.text(column).map(str::to_owned);
-    (entry.consumer, entry.id, entry.at) = (row.string(0), row.string(1), row.time(3));
+    entry.consumer = row.string(0);
+    entry.id = row.string(1);
+    entry.at = row.time(3);
     entry.state =
         State::ALL.iter().copied().find(|state| row.text(2) == Some(state.as_str())).unwrap_or_default();
     entry.leases = row.int(4).map(|_| row.small_count(4));
-    (entry.holder, entry.lease_expires_at, entry.taken_from) = (text(5), row.time(6), text(7));
-    (entry.failures, entry.starts) = (row.small_count(8), row.small_count(9));
-    (entry.first_failed_at, entry.last_failed_at, entry.last_error) = (row.time(10), row.time(11), text(12));
+    entry.holder = text(5);
+    entry.lease_expires_at = row.time(6);
+    entry.taken_from = text(7);
+    entry.failures = row.small_count(8);
+    entry.starts = row.small_count(9);
+    entry.first_failed_at = row.time(10);
+    entry.last_failed_at = row.time(11);
+    entry.last_error = text(12);
     entry
 }
 
@@ -130,9 +137,11 @@ fn summary(row: &Row) -> Option<Summary> {
     let mut summary = Summary::new(row.string(0), row.time(1)?);
     [summary.done, summary.processing, summary.unfinished, summary.archived] =
         [2, 3, 4, 5].map(|column| row.count(column));
-    (summary.oldest, summary.newest) = (row.time(6), row.time(7));
+    summary.oldest = row.time(6);
+    summary.newest = row.time(7);
     summary.retention = row.int(8).map(|millis| Duration::from_millis(millis.unsigned_abs()));
-    (summary.caught_up_at, summary.pruned_through) = (row.time(9), row.time(10));
+    summary.caught_up_at = row.time(9);
+    summary.pruned_through = row.time(10);
     summary.archives = row.is_true(11);
     Some(summary)
 }
@@ -225,8 +234,9 @@ pub(crate) async fn retention_states(
     );
     let state = |row: &Row| {
         let mut summary = Summary::new(row.string(0), row.time(1)?);
-        (summary.caught_up_at, summary.pruned_through, summary.archives) =
-            (row.time(2), row.time(3), row.is_true(5));
+        summary.caught_up_at = row.time(2);
+        summary.pruned_through = row.time(3);
+        summary.archives = row.is_true(5);
         summary.retention = row.int(4).map(|millis| Duration::from_millis(millis.unsigned_abs()));
         Some(summary)
     };
@@ -240,7 +250,8 @@ pub(crate) async fn retention_states(
             text(&summary.consumer)
         );
         if let Some(row) = db.select(CALL, &sql, &[]).await?.first() {
-            (summary.oldest, summary.newest) = (row.time(0), row.time(1));
+            summary.oldest = row.time(0);
+            summary.newest = row.time(1);
         }
     }
     Ok(summaries)

@@ -35,7 +35,9 @@ pub(crate) fn of_scheduled(Dialect { clock, .. }: &Dialect) -> String {
 pub(crate) fn decode(rows: &[Row]) -> EventBacklog {
     let mut backlog = EventBacklog::default();
     if let Some(row) = rows.first() {
-        (backlog.pending, backlog.failed, backlog.oldest_failed) = (row.count(0), row.count(3), row.time(4));
+        backlog.pending = row.count(0);
+        backlog.failed = row.count(3);
+        backlog.oldest_failed = row.time(4);
         backlog.longest_wait = Duration::from_micros(row.count(1).max(row.count(2)));
     }
     backlog

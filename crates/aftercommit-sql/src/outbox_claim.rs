@@ -122,8 +122,10 @@ impl<T> Scan<T> {
 impl<S: WindowStore> Claim<'_, S> {
     async fn search(&mut self) -> Result<(), StoreError> {
         let ClaimRequest { newer_than, destinations, refused, .. } = self.wanted;
+        let wants_only_retries = refused.unwrap_or(false);
+        let is_narrow = newer_than.is_some() || destinations.is_only() || wants_only_retries;
         // The hint describes only claims for nearly all due events.
-        if newer_than.is_some() || destinations.is_only() || refused == Some(true) {
+        if is_narrow {
             return self.scan(None).await.map(drop);
         }
         let hint = self.store.scan_hint();
@@ -150,7 +152,8 @@ impl<S: WindowStore> Claim<'_, S> {
                 self.store.claim_window(self.token, self.lease, &self.wanted, &window).await?;
             let last = events.iter().map(|(cursor, _)| cursor).max().cloned();
             self.add(events);
-            if self.wanted.most == 0 || self.wanted.bytes == 0 && !self.events.is_empty() {
+            let is_out_of_bytes = self.wanted.bytes == 0 && !self.events.is_empty();
+            if self.wanted.most == 0 || is_out_of_bytes {
                 // A queue's events may lie outside the window, on either side.
                 let reached = if end.is_some() { last.min(end) } else { last };
                 return Ok(Scan::Stopped(reached.max(window.after)));

@@ -128,9 +128,11 @@ fn select_sources(clock: &Clock, consumer: &str) -> String {
 
 fn decode(row: &Row) -> SourceProgress {
     let mut source = SourceProgress::default();
-    (source.source, source.broker) = (row.string(0), row.string(1));
+    source.source = row.string(0);
+    source.broker = row.string(1);
     source.retention = row.int(2).map(|millis| Duration::from_millis(millis.unsigned_abs()));
-    (source.delivered_through, source.consumed_through) = (row.time(3), row.time(4));
+    source.delivered_through = row.time(3);
+    source.consumed_through = row.time(4);
     source.is_active = row.time(5) > row.time(6);
     source
 }

@@ -48,7 +48,8 @@ impl<C: Clone + Ord> ScanHint<C> {
             return Some(last);
         }
         // Other lanes keep using partial scans while this one runs.
-        (state.full_scan, state.partial_scan) = (Some((Instant::now(), full_scan)), None);
+        state.full_scan = Some((Instant::now(), full_scan));
+        state.partial_scan = None;
         None
     }
 
@@ -59,14 +60,16 @@ impl<C: Clone + Ord> ScanHint<C> {
 
     pub(crate) fn record_partial_scan(&self, last: Option<C>, took: Duration) {
         let mut state = self.state();
-        (state.last, state.partial_scan) = (last, Some(took));
+        state.last = last;
+        state.partial_scan = Some(took);
     }
 
     /// The cursor does not move back, or each full scan would make a partial one reread the blocked events in between.
     pub(crate) fn record_full_scan(&self, last: Option<C>, took: Duration) {
         let mut state = self.state();
         state.last = if last.is_some() { last.max(state.last.take()) } else { None };
-        (state.full_scan, state.partial_scan) = (Some((Instant::now(), took)), None);
+        state.full_scan = Some((Instant::now(), took));
+        state.partial_scan = None;
     }
 
     /// Forces a full scan, because an event before the cursor is due again.

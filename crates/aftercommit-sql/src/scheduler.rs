@@ -44,9 +44,17 @@ impl Scheduler {
         lock: &str,
         request: &ClaimRequest<'_>,
     ) -> Result<(), StoreError> {
-        // A due event has never been refused. A claim for both kinds at listed destinations is for stalled ones.
-        let wants_new_events = request.refused.map_or(!request.destinations.is_only(), |refused| !refused);
-        if !wants_new_events || !self.take_turn() {
+        let wants_new_events = match request.refused {
+            // A due event has never been refused.
+            Some(wants_refused) => !wants_refused,
+            // A claim for both kinds at listed destinations is for stalled ones.
+            None => !request.destinations.is_only(),
+        };
+        if !wants_new_events {
+            return Ok(());
+        }
+        let has_turn = self.take_turn();
+        if !has_turn {
             return Ok(());
         }
         let wait = match self.move_due(db, lock, request).await {
@@ -55,7 +63,8 @@ impl Scheduler {
             // The other events must still be published while this table is missing, inaccessible or locked.
             Err(error) if is_table_unusable(&error) => {
                 self.is_accessible.store(false, Relaxed);
-                if self.failure().replace((error.fault(), chain(&error))).is_none() {
+                let previous = self.failure().replace((error.fault(), chain(&error)));
+                if previous.is_none() {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
                 }
                 RECHECK_INTERVAL
@@ -73,7 +82,10 @@ impl Scheduler {
         }
         db.require("{scheduled}", READ_WRITE).await?;
         db.select("reading scheduled events", "SELECT 1 FROM {scheduled} WHERE false", &[]).await?;
-        self.failure().clone().map_or(Ok(()), |(fault, what)| Err(StoreError::new(fault, what)))
+        match self.failure().clone() {
+            Some((fault, what)) => Err(StoreError::new(fault, what)),
+            None => Ok(()),
+        }
     }
 
     /// Measures the outbox, with the events that are due but have not been moved. If it cannot read those, [`check`](Self::check)
@@ -91,6 +103,7 @@ impl Scheduler {
         Ok(Backlog::new(backlog.pending + due.pending, backlog.failed, backlog.oldest.max(due.longest_wait)))
     }
 
+    /// Returns whether a check is due. If so, it postpones the next one, so that the other lanes skip theirs.
     fn take_turn(&self) -> bool {
         let mut next_check = self.next_check();
         let now = Instant::now();
@@ -189,9 +202,8 @@ pub(crate) const fn missed(in_outbox: Option<&String>) -> Cancellation {
 
 /// Fails if the outbox has the id of an event to be scheduled.
 pub(crate) fn require_unused(in_outbox: Option<&String>) -> Result<(), StoreError> {
-    in_outbox.map_or(Ok(()), |id| {
-        let what =
-            format!("failed to schedule event {}: the outbox already has this id; use a new one", inert(id));
-        Err(StoreError::new(Fault::Refused, what))
-    })
+    let Some(id) = in_outbox else { return Ok(()) };
+    let what =
+        format!("failed to schedule event {}: the outbox already has this id; use a new one", inert(id));
+    Err(StoreError::new(Fault::Refused, what))
 }

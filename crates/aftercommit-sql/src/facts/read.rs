@@ -139,8 +139,10 @@ fn decode<T>(rows: Read<Vec<Row>>, decode: impl Fn(&Row) -> T) -> Read<Vec<T>> {
 
 fn decode_source(row: &Row) -> KnownSource {
     let mut it = KnownSource::default();
-    (it.consumer, it.source) = (row.string(0), row.string(1));
-    (it.delivered_through, it.expires_at) = (row.time(2), row.time(3));
+    it.consumer = row.string(0);
+    it.source = row.string(1);
+    it.delivered_through = row.time(2);
+    it.expires_at = row.time(3);
     it
 }
 
@@ -156,13 +158,16 @@ fn decode_loss(row: &Row) -> RecordedLoss {
 fn decode_relay(row: &Row) -> KnownRelay {
     let mut it = KnownRelay::default();
     it.heartbeat = conditions::decode_relay(row.string(0), &row.string(1));
-    (it.heartbeat.has_stopped, it.is_running) = (row.is_true(2), row.is_true(3));
-    (it.started_at, it.seen_at) = (row.time(4), row.time(5));
+    it.heartbeat.has_stopped = row.is_true(2);
+    it.is_running = row.is_true(3);
+    it.started_at = row.time(4);
+    it.seen_at = row.time(5);
     it
 }
 
 fn decode_stored(row: &Row) -> Option<StoredBacklog> {
     let mut it = StoredBacklog::new(row.string(0), row.string(1), State::parse(row.text(2)?)?, row.count(3));
-    (it.oldest, it.overdue) = (row.time(4), Duration::from_micros(row.count(5)));
+    it.oldest = row.time(4);
+    it.overdue = Duration::from_micros(row.count(5));
     Some(it)
 }

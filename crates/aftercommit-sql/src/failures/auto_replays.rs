@@ -49,10 +49,13 @@ impl AutoReplayStore for FailureTables {
         }
         let mut triggers = Vec::new();
         for row in &rows {
-            let state = row.text(1).and_then(State::parse);
-            let trigger =
-                row.int(0).zip(state).and_then(|(mark, state)| marks::trigger(mark, state, row.text(2)));
-            triggers.extend(trigger.filter(|trigger| !triggers.contains(trigger)));
+            if let Some(mark) = row.int(0)
+                && let Some(state) = row.text(1).and_then(State::parse)
+                && let Some(trigger) = marks::trigger(mark, state, row.text(2))
+                && !triggers.contains(&trigger)
+            {
+                triggers.push(trigger);
+            }
         }
         Ok(triggers)
     }
@@ -232,9 +235,9 @@ async fn make_due<'a>(
     for row in rows.iter().filter(|row| free.contains(&row.key_id)) {
         let is_unchanged = |it: &&Row| it.int(0) == Some(row.id) && read_stamp(it, 3) == row.stamp;
         let Some(current) = current.iter().find(is_unchanged) else { continue };
-        let Some(next) = marks::replay(row, current.small_count(2)) else { continue };
-        sql.push(update_row(dialect, row, next));
-        sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, next.1)));
+        let Some((state, attempts)) = marks::replay(row, current.small_count(2)) else { continue };
+        sql.push(update_row(dialect, row, state, attempts));
+        sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, attempts)));
         changed.push(row);
     }
     sql.push(placeholders::delete(dialect, &Vec::from_iter(changed.iter().map(|row| row.id))));
@@ -243,7 +246,7 @@ async fn make_due<'a>(
     Ok(changed)
 }
 
-fn update_row(dialect: &Dialect, row: &PendingReplay, (state, attempts): (State, u32)) -> String {
+fn update_row(dialect: &Dialect, row: &PendingReplay, state: State, attempts: u32) -> String {
     let id = row.id;
     let mut item = HistoryItem::action(REPLAYED);
     item.reason = Some(marks::reason(row).to_owned());

@@ -297,8 +297,8 @@ pub(super) async fn before_lease<D: BlockingRows + ?Sized>(
     scope: &Scope,
     request: &LeaseRequest,
 ) -> Result<(), StoreError> {
-    if request.keep.is_empty()
-        && request.release.is_empty()
+    let has_leases = !request.keep.is_empty() || !request.release.is_empty();
+    if !has_leases
         && let Some(mut changed) = ChangedKeys::lock(scope).await
         && (changed.cache.next_id == 0 || changed.next_unlisted().is_some())
     {

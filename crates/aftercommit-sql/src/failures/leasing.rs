@@ -172,7 +172,8 @@ async fn with_heads(
     keys: &[(LeasedKey, Rule)],
     per_key: usize,
 ) -> Result<Vec<Candidate>, StoreError> {
-    let (sql, mut heads) = (heads_of(db.dialect(), keys, per_key), HashMap::<_, Vec<_>>::new());
+    let sql = heads_of(db.dialect(), keys, per_key);
+    let mut heads = HashMap::<_, Vec<_>>::new();
     for (key, head) in db.write(CALL, &sql, &[]).await?.iter().filter_map(head) {
         heads.entry(key).or_default().push(head);
     }
@@ -290,9 +291,11 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
         let row = rows.get(&Some(id))?;
         let (message, is_corrupt) = envelope::decode(row.text(1), row.bytes(2));
         let mut due = DueRow::new(id, key, message);
-        (due.ordering_key, due.message.body) = (row.bytes(2), row.bytes(3));
-        (due.message_id, due.is_corrupt, due.expired_gap) =
-            (row.text(4).and_then(|id| MessageId::new(id).ok()), is_corrupt, row.int(5));
+        due.ordering_key = row.bytes(2);
+        due.message.body = row.bytes(3);
+        due.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
+        due.is_corrupt = is_corrupt;
+        due.expired_gap = row.int(5);
         Some(due)
     };
     Ok(chosen.iter().filter_map(due_row).collect())

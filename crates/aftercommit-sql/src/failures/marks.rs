@@ -70,7 +70,7 @@ pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<(State, u32)>
 /// Whether a row is a dead letter that does not block its key, by itself or through a placeholder.
 pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
     let is_provisional = row.stamp.mark == Some(PROVISIONAL_DEAD);
-    let blocks = scope.dead_letters_block || scope.blocks_keys && is_provisional;
+    let blocks = scope.dead_letters_block || (scope.blocks_keys && is_provisional);
     row.state == State::Dead && !blocks
 }
 

@@ -47,18 +47,19 @@ impl Candidate {
         let previous = std::iter::once(None).chain(heads.iter().map(Some));
         let runnable = heads.iter().zip(previous).take_while(|(head, previous)| match rule {
             Rule::Due => head.is_due,
-            // A retry is likely to fail again, and the rows behind it would have been loaded in vain.
             Rule::InOrder { dead_letter } => {
-                head.is_due
-                    && dead_letter.is_none_or(|dead| head.id < dead)
-                    && !previous.is_some_and(|previous| previous.is_retry)
+                let follows_dead_letter = dead_letter.is_some_and(|dead| head.id >= dead);
+                // A retry is likely to fail again, and the rows behind it would have been loaded in vain.
+                let follows_retry = previous.is_some_and(|previous| previous.is_retry);
+                head.is_due && !follows_dead_letter && !follows_retry
             }
-            // Events without a key would run concurrently.
             Rule::Consecutive { last_applied } => {
-                head.sequence - 1
-                    <= last_applied.max(
-                        previous.filter(|previous| previous.has_key).map_or(0, |previous| previous.sequence),
-                    )
+                let preceding = match previous {
+                    Some(previous) if previous.has_key => previous.sequence,
+                    // Events without a key would run concurrently.
+                    _ => 0,
+                };
+                head.sequence - 1 <= last_applied.max(preceding)
             }
         });
         heads.truncate(runnable.count());

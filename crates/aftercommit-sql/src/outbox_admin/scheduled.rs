@@ -106,7 +106,8 @@ async fn cancel_on_mysql(db: &dyn Database, mut left: Batch) -> Result<Vec<Row>,
             dialect.for_update
         );
         let locked = db.write(CANCELLING, &lock, &[]).await?;
-        (left.after, left.most) = (last, left.most - locked.len());
+        left.after = last;
+        left.most -= locked.len();
         cancelled.extend(locked);
     }
     let delete = dialect.delete("{scheduled}", "PRIMARY", "event_id", cancelled.iter().map(id));

@@ -10,14 +10,14 @@ use sea_orm::{
     TransactionTrait,
 };
 
-use super::stack::Savepoint;
+use super::stack::{OpenSavepoint, Savepoint};
 use super::{Driver, SeaOrmConnection, SeaOrmSavepoint, exec_error};
 
 impl<C: Driver, const IS_SAVEPOINT: bool> Drop for SeaOrmConnection<'_, C, IS_SAVEPOINT> {
     fn drop(&mut self) {
         let mut stack = self.shared.stack();
         if let Some(index) = stack.index_of(self.savepoint) {
-            stack.open[index].1 = true;
+            stack.open[index].is_dropped = true;
         }
     }
 }
@@ -26,7 +26,7 @@ impl<C: Driver, const IS_SAVEPOINT: bool> Drop for SeaOrmConnection<'_, C, IS_SA
 impl<C: Driver> TransactionSession for SeaOrmSavepoint<'_, C> {
     async fn commit(self) -> Result<(), DbErr> {
         let mut connection = self.shared.lock(self.savepoint).await?;
-        if self.shared.stack().open.last().map(|(innermost, _)| *innermost) != self.savepoint {
+        if self.shared.stack().open.last().map(|innermost| innermost.id) != self.savepoint {
             let what =
                 "failed to commit a nested transaction: one that began later is still open; end that first";
             return Err(DbErr::Custom(what.to_owned()));
@@ -56,7 +56,7 @@ impl<'c, C: Driver, const IS_SAVEPOINT: bool> TransactionTrait for SeaOrmConnect
         let mut stack = self.shared.stack();
         stack.created += 1;
         let savepoint = Savepoint(stack.created);
-        stack.open.push((savepoint, false));
+        stack.open.push(OpenSavepoint { id: savepoint, is_dropped: false });
         Ok(SeaOrmConnection { shared: Arc::clone(&self.shared), savepoint: Some(savepoint) })
     }
 

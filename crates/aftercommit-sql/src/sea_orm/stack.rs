@@ -17,20 +17,26 @@ pub(super) struct Shared<'c, C: Driver> {
     stack: std::sync::Mutex<Stack>,
 }
 
+pub(super) struct OpenSavepoint {
+    pub(super) id: Savepoint,
+    /// If so, its rollback waits for the next use of the connection.
+    pub(super) is_dropped: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Stack {
-    /// The open savepoints, outermost first, and whether each was dropped. Its rollback waits for the next use of the connection.
-    pub(super) open: Vec<(Savepoint, bool)>,
+    /// Outermost first.
+    pub(super) open: Vec<OpenSavepoint>,
     pub(super) created: u64,
 }
 
 impl Stack {
     pub(super) fn index_of(&self, savepoint: Option<Savepoint>) -> Option<usize> {
-        self.open.iter().position(|(open, _)| Some(*open) == savepoint)
+        self.open.iter().position(|open| Some(open.id) == savepoint)
     }
 
     fn roll_back_dropped(&mut self, connection: &mut impl Driver) {
-        if let Some(first) = self.open.iter().position(|(_, is_dropped)| *is_dropped) {
+        if let Some(first) = self.open.iter().position(|open| open.is_dropped) {
             self.open.drain(first..).for_each(|_| connection.queue_rollback());
         }
     }

@@ -71,10 +71,9 @@ impl MySqlSession {
                 Some(_) => self.send(self.shared.sql.rollback.clone()).await.is_ok(),
             };
             self.phase = if is_usable { Phase::Idle } else { Phase::Dead };
-            if !is_usable
-                || retries == DEADLOCK_RETRIES
-                || !matches!(failure, Some((Some(fault::DEADLOCK), _)))
-            {
+            let is_deadlock = matches!(failure, Some((Some(fault::DEADLOCK), _)));
+            let may_retry = is_usable && is_deadlock && retries < DEADLOCK_RETRIES;
+            if !may_retry {
                 return response.and_then(decode);
             }
             retries += 1;

@@ -63,11 +63,10 @@ pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault
     } else if FULL.contains(&number) {
         Some(Fault::Full)
     } else {
-        (UNAVAILABLE.contains(&number)
-            || READ_ONLY_SERVER.contains(&number)
-            || state.starts_with("08")
-            || state.starts_with("28"))
-        .then_some(Fault::Unavailable)
+        let is_listed = UNAVAILABLE.contains(&number) || READ_ONLY_SERVER.contains(&number);
+        let is_connection_error = state.starts_with("08");
+        let is_login_error = state.starts_with("28");
+        (is_listed || is_connection_error || is_login_error).then_some(Fault::Unavailable)
     }
 }
 

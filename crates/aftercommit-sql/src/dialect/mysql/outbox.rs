@@ -230,7 +230,8 @@ impl OutboxStore for MySqlOutbox {
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let (mut groups, mut is_due) = (BTreeMap::<_, Vec<_>>::new(), false);
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut is_due = false;
         for event in events {
             let update = UnsentUpdate::new(event);
             is_due |= update.is_due();

@@ -96,9 +96,10 @@ impl SequenceStore for MySqlInbox {
     ) -> Result<Advance, StoreError> {
         let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
         if advance == Advance::Next {
+            let (values, _) = key(consumer, aggregate);
             let sql = format!(
                 "INSERT INTO {{aggregates}} (consumer_name, aggregate_id, source) VALUES ({}, {}) ON DUPLICATE KEY UPDATE source = source",
-                key(consumer, aggregate).0,
+                values,
                 text(source)
             );
             self.on_aggregates(db, &sql).await?;
@@ -112,9 +113,10 @@ impl SequenceStore for MySqlInbox {
         consumer: &ConsumerName,
         aggregate: &str,
     ) -> Result<Vec<String>, StoreError> {
+        let (_, row) = key(consumer, aggregate);
         let sql = format!(
             "SELECT source FROM {{aggregates}} WHERE {} ORDER BY source LIMIT {} LOCK IN SHARE MODE",
-            key(consumer, aggregate).1,
+            row,
             i64::MAX
         );
         match fetch(db, self.0.tables.fill(&sql)).await.and_then(decode) {

@@ -86,7 +86,9 @@ impl MySqlSession {
     }
 
     fn set_transaction(&mut self, transaction: Option<Transaction>) {
-        (self.transaction, self.plain, self.arguments) = (transaction, Plain::default(), None);
+        self.transaction = transaction;
+        self.plain = Plain::default();
+        self.arguments = None;
     }
 
     /// Begins a transaction and claims the ids, in one round trip unless sqlx must count the transaction. Its depth stays at one
@@ -237,7 +239,7 @@ impl MySqlSession {
         next: &mut NextClaim<'_>,
     ) -> Result<(), StoreError> {
         let proof = self.proof(consumer, ids)?;
-        let next = (ids.len() == 1).then(next).flatten();
+        let next = if ids.len() == 1 { next() } else { None };
         self.commit_after(proof, Some((consumer, ids)), next).await
     }
 
@@ -249,9 +251,10 @@ impl MySqlSession {
         next: Option<MessageId>,
     ) -> Result<(), StoreError> {
         let ending = self.current(&[Phase::Open, Phase::Proved], "commit")?;
-        let next = claims
-            .zip(next)
-            .map(|((consumer, _), id)| (Transaction::new(&self.shared.options), consumer, id));
+        let next = match (claims, next) {
+            (Some((consumer, _)), Some(id)) => Some((Transaction::new(&self.shared.options), consumer, id)),
+            _ => None,
+        };
         statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
         let mut through_prepare = None;
@@ -261,7 +264,8 @@ impl MySqlSession {
                 statements.extend(prepare(&self.shared.tables, &self.may_commit()));
                 through_prepare = Some(statements.len());
             }
-            statements.extend(if self.is_prepared == Some(false) {
+            let has_failed_to_prepare = self.is_prepared == Some(false);
+            statements.extend(if has_failed_to_prepare {
                 [SHORT_LOCK_TIMEOUT.to_owned(), next.claim(consumer, &[id])]
             } else {
                 [format!("{SHORT_LOCK_TIMEOUT}, {}", next.arguments(consumer, id)), PREPARED_CLAIM.to_owned()]
@@ -274,7 +278,9 @@ impl MySqlSession {
         let Response { completed, result } = self.execute(&statements).await;
         if completed >= through_commit {
             self.set_transaction(next.as_ref().map(|(next, ..)| *next));
-            self.is_prepared = self.is_prepared.or(through_prepare.map(|count| completed >= count));
+            if self.is_prepared.is_none() {
+                self.is_prepared = through_prepare.map(|count| completed >= count);
+            }
         }
         match (result, next) {
             (Err(source), _) if completed < through_commit => {
@@ -288,8 +294,10 @@ impl MySqlSession {
                 return self.phase.finish(Err(error), Phase::Failed);
             }
             (Ok(affected), Some((_, consumer, id))) => {
-                self.arguments = (self.is_prepared == Some(true)).then(|| (consumer.clone(), id.clone()));
-                (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, affected)))
+                let is_prepared = self.is_prepared.unwrap_or(false);
+                self.arguments = is_prepared.then(|| (consumer.clone(), id.clone()));
+                self.phase = Phase::Open;
+                self.claimed_ahead = Some((id, affected));
             }
             (Ok(_), None) => self.phase = Phase::Idle,
             // COMMIT has succeeded, so the next call reports a lost connection.
@@ -309,7 +317,8 @@ impl MySqlSession {
     }
 
     pub(super) async fn roll_back(&mut self) -> Result<(), StoreError> {
-        (self.claimed_ahead, self.had_conflict) = (None, false);
+        self.claimed_ahead = None;
+        self.had_conflict = false;
         while self.depth() > IN_TRANSACTION {
             MySqlTransactionManager::start_rollback(self.conn());
         }

@@ -140,7 +140,8 @@ impl PgSession {
     /// Clears the state of the previous transaction.
     async fn reset(&mut self, is_batch: bool) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
-        (self.claims, self.is_batch) = (Claims::default(), is_batch);
+        self.claims = Claims::default();
+        self.is_batch = is_batch;
         if std::mem::take(&mut self.may_be_stale) {
             let response = with_timeout(self.start_call(), self.conn().clear_cached_statements()).await;
             self.finish_call("begin", response, fault::of_statement, Phase::Idle)?;
@@ -347,8 +348,9 @@ impl Session for PgSession {
         self.may_be_stale |= handler_failed;
         let is_read_only = self.is_batch && self.protocol.is_dedicated;
         let has_duplicate = self.phase == Phase::Open && self.claims.has_duplicate;
+        let has_only_duplicates = has_duplicate && !handler_failed;
         // A prepared connection never returns to the pool, so sqlx may count its transaction as still open.
-        if has_duplicate && !handler_failed && self.is_prepared && self.depth() == IN_TRANSACTION {
+        if has_only_duplicates && self.is_prepared && self.depth() == IN_TRANSACTION {
             let reset = if is_read_only { READ_WRITE_AGAIN } else { "" };
             return self.confirm_duplicate(&format!("ROLLBACK; {reset}; ")).await;
         }

@@ -331,10 +331,9 @@ impl PgInbox {
 
     async fn check_pooler(&self, first: PoolConnection<Postgres>) -> Result<(), StoreError> {
         let Shared { pool, options, keeps_prepared_statements: has_passed, .. } = &*self.0;
-        if !options.named_statements
-            || pool.options().get_max_connections() < 2
-            || has_passed.load(Ordering::Relaxed)
-        {
+        let allows_two_connections = pool.options().get_max_connections() >= 2;
+        let needs_check = options.named_statements && !has_passed.load(Ordering::Relaxed);
+        if !needs_check || !allows_two_connections {
             return Ok(());
         }
         // Detached, or concurrent checks could each hold one of the pool's connections and wait for another.

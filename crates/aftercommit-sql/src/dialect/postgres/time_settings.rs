@@ -81,7 +81,8 @@ impl TimeSettingsCache {
                     "check that the server accepts one more connection, and that PGTZ and PGDATESTYLE are valid or unset",
                 ),
             };
-            let what = format!("failed to read TimeZone and DateStyle from PostgreSQL at {}; {fix}", key.0);
+            let (address, _) = &key;
+            let what = format!("failed to read TimeZone and DateStyle from PostgreSQL at {address}; {fix}");
             StoreError::new(fault, what).with_source(source)
         })
     }

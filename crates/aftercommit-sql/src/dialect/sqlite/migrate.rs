@@ -63,9 +63,12 @@ pub(super) async fn is_current(
     let index = options
         .tables()
         .sql("SELECT count(*) > 0 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
-    Ok(version(conn, options).await?.is_some_and(|found| current(MIGRATIONS, found).is_ok())
-        && pending(conn, options).await?.is_empty()
-        && sqlx::query_scalar::<_, bool>(index).fetch_one(conn).await?)
+    let has_current_version =
+        version(conn, options).await?.is_some_and(|found| current(MIGRATIONS, found).is_ok());
+    if !has_current_version || !pending(conn, options).await?.is_empty() {
+        return Ok(false);
+    }
+    sqlx::query_scalar::<_, bool>(index).fetch_one(conn).await
 }
 
 /// Runs in one transaction, whose write lock excludes other instances.

@@ -95,7 +95,7 @@ async fn move_rows(
 
 /// The row's record in the new scope. A fingerprint that was not derived from the message's id stays unique.
 fn record(row: &Row, from: &Scope, to: &Scope) -> Record {
-    let mut message = envelope::decode(row.text(3), row.bytes(4)).0;
+    let (mut message, _is_corrupt) = envelope::decode(row.text(3), row.bytes(4));
     message.body = row.bytes(5);
     let message = Arc::new(message);
     let id = row.text(2).and_then(|id| MessageId::new(id).ok());

@@ -40,7 +40,7 @@ impl History {
         let items =
             Vec::from_iter(history.lines().map(|line| serde_json::from_str(line).unwrap_or(Value::Null)));
         let is_tracked_attempt =
-            |item: &Value| item[IS_TRACKED] == true || is_provisional && item[IS_PROVISIONAL] == true;
+            |item: &Value| item[IS_TRACKED] == true || (is_provisional && item[IS_PROVISIONAL] == true);
         let is_tracked = |item: &Value| match item["action"].as_str() {
             Some(FOLLOWED) => item["successor"].is_string(),
             Some(changes::REPLAYED | changes::DEAD_LETTERED) => true,
@@ -61,7 +61,8 @@ pub(super) async fn find(
     query: &Query,
     mut limit: usize,
 ) -> Result<BTreeMap<i64, Objection>, StoreError> {
-    let (mut found, mut keys) = (BTreeMap::new(), HashMap::<KeyId, Highest>::new());
+    let mut found = BTreeMap::new();
+    let mut keys = HashMap::<KeyId, Highest>::new();
     let span = if query.span.is_some() { query.span } else { stats::matches(admin, query).await?.span };
     let Some(mut span) = span else { return Ok(found) };
     loop {
@@ -82,7 +83,8 @@ pub(super) async fn find(
                 found.insert(id, Objection::MaybeOvertaken);
             }
         }
-        (span.first, limit) = (last + 1, limit - batch.len());
+        span.first = last + 1;
+        limit -= batch.len();
     }
 }
 

@@ -22,15 +22,21 @@ pub(super) fn columns(dialect: &Dialect) -> String {
 pub(super) fn entry(row: &Row) -> FailureEntry {
     let id = row.int(0).unwrap_or_default();
     let mut letter = diagnostics(row);
-    (letter.position, letter.consumer) = (Some(id.to_string()), text(row, 1));
+    letter.position = Some(id.to_string());
+    letter.consumer = text(row, 1);
     letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
-    (letter.event_type, letter.error, letter.attempts) = (text(row, 5), text(row, 7), row.int(8));
+    letter.event_type = text(row, 5);
+    letter.error = text(row, 7);
+    letter.attempts = row.int(8);
     letter.ordering_key = row.bytes(9).map(Vec::from);
     letter.size = row.int(11).and_then(|size| size.try_into().ok());
-    (letter.first_failed_at, letter.last_failed_at) = (row.time(12), row.time(13));
+    letter.first_failed_at = row.time(12);
+    letter.last_failed_at = row.time(13);
     let mut entry = FailureEntry::new(letter, row.text(2).unwrap_or_default());
-    (entry.row, entry.state) = (id, row.text(3).and_then(State::parse).unwrap_or(State::Dead));
-    (entry.stored_at, entry.due_at) = (row.time(14), row.time(15).filter(|_| entry.state != State::Dead));
+    entry.row = id;
+    entry.state = row.text(3).and_then(State::parse).unwrap_or(State::Dead);
+    entry.stored_at = row.time(14);
+    entry.due_at = row.time(15).filter(|_| entry.state != State::Dead);
     entry
 }
 
@@ -56,7 +62,8 @@ pub(super) fn detail(row: &Row) -> Detail {
 
 /// A row with a corrupt envelope must remain visible, so that an operator can discard it.
 fn without_body(row: &Row) -> Message {
-    envelope::decode(row.text(10), row.bytes(9)).0
+    let (message, _is_corrupt) = envelope::decode(row.text(10), row.bytes(9));
+    message
 }
 
 pub(super) fn ids(rows: &[Row]) -> Vec<i64> {

@@ -78,11 +78,8 @@ struct Index {
 
 /// The indexes of groups that suit a query, the best first.
 fn indexes(db: &dyn Database, query: &Query) -> Vec<Index> {
-    if query.state != State::Dead
-        || query.message_id.is_some()
-        || query.position.is_some()
-        || query.rows.is_some()
-    {
+    let names_rows = query.message_id.is_some() || query.position.is_some() || query.rows.is_some();
+    if query.state != State::Dead || names_rows {
         return Vec::new();
     }
     let key = conditions::key_prefix(db, query);
@@ -94,8 +91,12 @@ fn indexes(db: &dyn Database, query: &Query) -> Vec<Index> {
         name: format!("({}{suffix})", GROUP[..columns].join(&separator)),
         columns,
     };
-    let by_cause = (key.is_none() && (query.error.is_some() || query.cause.is_some())).then_some(GROUP.len());
-    by_cause.into_iter().chain([GROUP.len() - 1]).map(index).collect()
+    let filters_by_cause = query.error.is_some() || query.cause.is_some();
+    if key.is_none() && filters_by_cause {
+        vec![index(GROUP.len()), index(GROUP.len() - 1)]
+    } else {
+        vec![index(GROUP.len() - 1)]
+    }
 }
 
 /// Returns the names of the groups that can have matches, or `None` if there are too many groups.
@@ -129,11 +130,12 @@ fn may_match(query: &Query, name: &str, columns: usize) -> bool {
     let cause = if columns == GROUP.len() { values.next() } else { None };
     let wanted =
         [query.event_type.as_deref(), query.class.map(|class| class.as_str()), query.source.as_deref()];
-    wanted.into_iter().zip(values).all(|(wanted, value)| wanted.is_none_or(|wanted| wanted == value))
-        && cause.zip(query.cause.as_ref()).is_none_or(|(cause, wanted)| cause == wanted)
-        && cause
-            .zip(query.error.as_ref())
-            .is_none_or(|(cause, text)| cause.is_empty() || may_contain(cause, text))
+    if !wanted.into_iter().zip(values).all(|(wanted, value)| wanted.is_none_or(|wanted| wanted == value)) {
+        return false;
+    }
+    let Some(cause) = cause else { return true };
+    let is_wanted_cause = query.cause.as_ref().is_none_or(|wanted| cause == wanted);
+    is_wanted_cause && query.error.as_ref().is_none_or(|text| cause.is_empty() || may_contain(cause, text))
 }
 
 /// Reads each group's share of the page, and then more of those whose rows are all on it. A whole page of each group would be

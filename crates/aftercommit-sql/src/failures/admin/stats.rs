@@ -45,10 +45,12 @@ pub(super) async fn causes(admin: &Admin, query: &Query, limit: usize) -> Result
     let mut stats = Stats::default();
     for row in &admin.read(&sql).await? {
         let mut cause = Cause::default();
-        (cause.consumer, cause.count, stats.total) =
-            (text(row, 0).unwrap_or_default(), row.count(3), row.count(7));
+        cause.consumer = text(row, 0).unwrap_or_default();
+        cause.count = row.count(3);
+        stats.total = row.count(7);
         [cause.failure_class, cause.cause, cause.example] = [1, 2, 4].map(|column| text(row, column));
-        (cause.oldest, cause.newest) = (row.time(5), row.time(6));
+        cause.oldest = row.time(5);
+        cause.newest = row.time(6);
         stats.causes.push(cause);
     }
     Ok(stats)

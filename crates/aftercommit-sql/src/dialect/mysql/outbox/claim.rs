@@ -142,10 +142,11 @@ impl Claim<'_> {
             window.size
         );
         let rows = self.run(&sql).await?;
-        let end = rows
-            .last()
-            .filter(|_| i64::try_from(rows.len()) == Ok(window.size))
-            .and_then(|row| row.time(1).zip(row.int(0)));
+        let is_window_full = i64::try_from(rows.len()) == Ok(window.size);
+        let end = match rows.last() {
+            Some(last) if is_window_full => last.time(1).zip(last.int(0)),
+            _ => None,
+        };
         let mut candidates = Vec::new();
         let mut queues = HashSet::new();
         for row in &rows {

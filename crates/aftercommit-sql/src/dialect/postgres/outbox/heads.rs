@@ -91,7 +91,8 @@ impl Heads {
         let queues = &mut self.state().queues;
         for (queue, head) in heads {
             let previous = queues.remove(&queue).map(|entry| entry.head.key);
-            if previous.is_some() || is_full && queues.len() < MAX_QUEUES {
+            let may_add = is_full && queues.len() < MAX_QUEUES;
+            if previous.is_some() || may_add {
                 let anchor = previous.filter(|key| *key < head.key);
                 queues.insert(queue, Entry { anchor, head, claimed_at: now });
             }

@@ -52,29 +52,28 @@ impl PgSession {
         self.check_locally(ids)?;
         // Behind a pooler, a client that is always in a transaction would keep its server connection from the others.
         let may_claim = self.is_prepared && !self.is_batch && self.removal != Preparation::Wanted;
-        let next = may_claim
-            .then(next)
-            .flatten()
-            .map(|id| ([consumer.as_str(), id.as_str()].map(Literal::text), id));
+        let next = if may_claim { next() } else { None };
+        let next = next.map(|id| ([consumer.as_str(), id.as_str()].map(Literal::text), id));
         let finish = if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one };
-        let sql = next.as_ref().map_or_else(
-            || finish.clone(),
-            |(arguments, _)| {
+        let sql = match &next {
+            None => finish.clone(),
+            Some((arguments, _)) => {
                 let begin = self.time_settings.after(&self.protocol.begin_one);
                 let claim = self.protocol.claim_one(true, &self.installed.tables, arguments);
                 AssertSqlSafe([finish.as_str(), begin.as_str(), &claim].join("; ")).into_sql_str()
-            },
-        );
+            }
+        };
         // sqlx will count the transaction as still open.
         self.close_on_drop();
         let mut completed = Vec::new();
         let response =
             with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut completed)).await;
-        let warned = if let Some((arguments, id)) = next.filter(|_| completed.len() > proof::QUICK_STATEMENTS)
-        {
+        let has_begun_next = completed.len() > proof::QUICK_STATEMENTS;
+        let warned = if has_begun_next && let Some((arguments, id)) = next {
             if matches!(response, Ok(Warned::No)) {
                 let is_new = matches!(completed[..], [.., 1, _]);
-                (self.phase, self.claims) = (Phase::Open, Claims::single(arguments, is_new));
+                self.phase = Phase::Open;
+                self.claims = Claims::single(arguments, is_new);
                 self.claimed_ahead = Some((id, is_new));
                 return Ok(true);
             }
