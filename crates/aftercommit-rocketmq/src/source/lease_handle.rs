@@ -30,7 +30,12 @@ pub(super) enum Command {
 
 /// The right to settle one message.
 #[derive(Debug)]
-pub(super) struct LeaseHandle(pub(super) Commands, pub(super) Option<Place>);
+pub(super) struct LeaseHandle {
+    /// Closed once the lease task has ended.
+    pub(super) commands: Commands,
+    /// Only a message of an orderly group has one.
+    pub(super) place: Option<Place>,
+}
 
 impl LeaseHandle {
     pub(super) const fn lost() -> SettleError {
@@ -38,23 +43,25 @@ impl LeaseHandle {
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.0.is_closed() || self.1.as_ref().is_some_and(Place::is_behind_lost)
+        let has_ended = self.commands.is_closed();
+        // In an orderly group, the broker also redelivers the messages behind a lost one.
+        has_ended || self.place.as_ref().is_some_and(Place::is_behind_lost)
     }
 
     pub(super) fn is(&self, commands: &Commands) -> bool {
-        self.0.same_channel(commands)
+        self.commands.same_channel(commands)
     }
 
     pub(super) async fn ack(&self) -> Result<Settled, SettleError> {
         let (reply, result) = oneshot::channel();
-        self.0.send(Command::Ack(reply)).map_err(|_| Self::lost())?;
+        self.commands.send(Command::Ack(reply)).map_err(|_| Self::lost())?;
         result.await.unwrap_or_else(|_| Err(Self::lost()))
     }
 }
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
-        let _ = self.0.send(Command::Abandon);
+        let _ = self.commands.send(Command::Abandon);
     }
 }
 

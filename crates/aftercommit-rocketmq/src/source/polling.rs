@@ -120,8 +120,8 @@ impl Feed {
             Some(place) if place.may_be_redelivery => Redelivered::Unknown,
             _ => Redelivered::No,
         };
-        let leased =
-            Leased { message, redelivered, member, lease: LeaseHandle(commands.clone(), place.clone()) };
+        let handle = LeaseHandle { commands: commands.clone(), place: place.clone() };
+        let leased = Leased { message, redelivered, member, lease: handle };
         let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot, place);
         let Some(copy) = copy else {
             return drop(
