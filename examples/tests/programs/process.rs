@@ -4,19 +4,11 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+use test_servers::until::TIMEOUT;
+
 const BUILD: &str = "run `cargo xtask test -p aftercommit-examples`, which builds the examples too";
-
-/// Polls until the condition holds.
-pub(crate) fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 /// `cargo test` builds the examples, but `cargo test --test NAME` leaves stale ones in place.
 fn path(example: &str) -> PathBuf {

@@ -5,8 +5,9 @@ use std::process::Command;
 
 use aftercommit::sql::sqlx::{self, Connection};
 use aftercommit::{Destination, Message, Outgoing};
+use test_servers::until::until;
 
-use crate::process::{Process, Project, until};
+use crate::process::{Process, Project};
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(future)

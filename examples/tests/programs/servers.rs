@@ -6,8 +6,9 @@ use std::time::Duration;
 use aftercommit::Subscription;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, PgConnection};
 use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+use test_servers::until::until;
 
-use crate::process::{Process, Project, until};
+use crate::process::{Process, Project};
 use crate::scenarios::{self, block_on};
 
 /// Generous timeouts for a busy machine.

@@ -6,8 +6,9 @@ use std::process::{Command, Output};
 use aftercommit::outbox::OutboxAdmin as _;
 use aftercommit::outbox::admin::OutboxFilter;
 use aftercommit::sql::PgOutbox;
+use test_servers::until::until;
 
-use crate::process::{Process, until};
+use crate::process::Process;
 use crate::scenarios::{block_on, send_webhooks};
 use crate::servers::Database;
 

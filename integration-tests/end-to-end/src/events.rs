@@ -3,7 +3,7 @@
 use aftercommit_outbox::{Event, OutboxStore as _};
 
 use crate::database::Database;
-use crate::until::{TIMEOUT, until};
+use crate::until::{TIMEOUT, until_eq};
 
 impl Database {
     /// Commits events.
@@ -17,10 +17,7 @@ impl Database {
     /// Waits until exactly `wanted` events match the SQL condition `filter`.
     pub async fn wait_for_events(&self, wanted: usize, filter: &str) {
         let sql = format!("SELECT count(*) FROM outbox_events WHERE {filter}");
-        until(&format!("{wanted} events with {filter}"), TIMEOUT, || async {
-            let found = self.number(&sql).await;
-            if usize::try_from(found) == Ok(wanted) { Ok(()) } else { Err(format!("found {found}")) }
-        })
-        .await;
+        let wanted = i64::try_from(wanted).expect("a count of rows");
+        until_eq(&format!("{wanted} events with {filter}"), TIMEOUT, || self.number(&sql), wanted).await;
     }
 }

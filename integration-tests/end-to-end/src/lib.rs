@@ -17,6 +17,8 @@ pub mod products;
 pub mod queue;
 pub mod soak_process;
 pub mod test_consumer;
+// Included, because a dependency would link every fixture into this crate's programs.
+#[path = "../../test-support/src/until.rs"]
 pub mod until;
 
 /// Twelve random hexadecimal digits, for the name of a schema, queue or topic on a shared server.

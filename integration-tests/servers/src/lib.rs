@@ -25,6 +25,7 @@ mod process;
 pub mod programs;
 pub mod python;
 pub mod services;
+pub mod until;
 mod wait;
 
 pub use error::{Error, Result};

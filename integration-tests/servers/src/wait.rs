@@ -11,7 +11,7 @@ pub(crate) type Progress<'a> = &'a dyn Fn(&str);
 /// Discards progress, for tests.
 pub(crate) const NO_PROGRESS: Progress<'static> = &|_| {};
 
-/// Polls `ready` ten times a second, and stops at its first error.
+/// Polls `ready` twenty times a second, and stops at its first error.
 pub(crate) fn until(
     what: &str,
     limit: Duration,
@@ -29,7 +29,7 @@ pub(crate) fn until(
             reported = waited.as_secs();
             progress(&format!("waiting for {what} ({reported} s of {} s)", limit.as_secs()));
         }
-        thread::sleep(Duration::from_millis(100));
+        thread::sleep(Duration::from_millis(50));
     }
     Ok(())
 }

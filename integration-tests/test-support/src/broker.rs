@@ -1,15 +1,13 @@
 //! Publishing, receiving and settling without an inbox.
 
-use std::time::Duration;
-
 use aftercommit_core::{
     Broker, Delivery, Destination, Finding, Message, Outgoing, PublishError, Publisher, Receipt, SettleError,
-    Settled, Source, Subscription,
+    Settled, Signal, Source, Subscription,
 };
 use tokio::time::timeout;
 
-/// How long anything may take before a test fails.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub use crate::until::TIMEOUT;
+use crate::until::until;
 
 /// Publishes one message.
 pub async fn send(
@@ -55,4 +53,23 @@ pub async fn only_finding(broker: &dyn Broker, subscription: &Subscription) -> F
     let findings = broker.check(subscription).await.unwrap();
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     finding.clone()
+}
+
+/// Waits until a health signal is up.
+pub async fn until_up(health: &Signal) {
+    until("health is up", TIMEOUT, async || health.reason().map_or(Ok(()), Err)).await;
+}
+
+/// Waits until a health signal is down.
+pub async fn until_down(health: &Signal) {
+    until("health is down", TIMEOUT, async || !health.is_up()).await;
+}
+
+/// Waits until a health signal is down, with a reason that contains `text`.
+pub async fn until_down_with(health: &Signal, text: &str) {
+    let poll = async || match health.reason() {
+        Some(reason) if reason.contains(text) => Ok(()),
+        other => Err(format!("found {other:?}")),
+    };
+    until(&format!("health reports {text:?}"), TIMEOUT, poll).await;
 }

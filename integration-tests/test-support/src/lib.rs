@@ -29,3 +29,4 @@ pub mod sql;
 pub mod sqlqueue;
 #[cfg(feature = "suites")]
 pub mod suites;
+pub mod until;

@@ -2,12 +2,10 @@
 
 use std::io::{Result, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::broker::TIMEOUT;
+use crate::until::{TIMEOUT, until_true};
 
 static LOG: Mutex<String> = Mutex::new(String::new());
 
@@ -42,10 +40,5 @@ pub fn count(words: &[&str]) -> usize {
 
 /// Waits for a line with all these words.
 pub async fn wait_for(words: &[&str]) {
-    let waiting = async {
-        while count(words) == 0 {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("no log line contains {words:?}"));
+    until_true(&format!("a log line with {words:?}"), TIMEOUT, || count(words) > 0).await;
 }

@@ -3,11 +3,12 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection as _, MySqlConnection, PgConnection, Row as _, SqliteConnection};
+use test_servers::until::holds_within;
 
 use crate::run::Home;
 
@@ -29,15 +30,8 @@ fn eventually(condition: impl FnMut() -> bool) -> bool {
     eventually_within(180, condition)
 }
 
-pub(crate) fn eventually_within(seconds: u64, mut condition: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + Duration::from_secs(seconds);
-    while !condition() {
-        if Instant::now() >= end {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    true
+pub(crate) fn eventually_within(seconds: u64, condition: impl FnMut() -> bool) -> bool {
+    holds_within(Duration::from_secs(seconds), condition)
 }
 
 pub(crate) struct Service {

@@ -11,9 +11,9 @@ use aftercommit_kafka::{Config, connect};
 use test_servers::services::kafka::Operator;
 use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::support::{TIMEOUT, unique};
+use crate::support::{TIMEOUT, unique, until};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -109,15 +109,12 @@ impl Fixture {
     }
 
     async fn until_committed(&self) {
-        let deadline = Instant::now() + TIMEOUT;
         let committed = || {
             let topic = self.subscription.source.clone();
             let query = move |operator: &Operator| operator.committed(&format!("{topic}.billing"), &topic);
             self.server.operate(query)
         };
-        while committed().await.unwrap().get(&0) != Some(&1) {
-            assert!(Instant::now() < deadline, "the offset was not committed");
-            sleep(Duration::from_millis(20)).await;
-        }
+        until("the offset is committed", TIMEOUT, async || committed().await.unwrap().get(&0) == Some(&1))
+            .await;
     }
 }

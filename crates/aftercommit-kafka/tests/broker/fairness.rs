@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscript
 use futures_util::future::try_join_all;
 
 use crate::support::{
-    ack, broker, clean_up, config, operate, position, send, subscription, take, take_one, until,
+    TIMEOUT, ack, broker, clean_up, config, operate, position, send, subscription, take, take_one, until,
 };
 
 const PREFETCH: u16 = 8;
@@ -118,7 +118,7 @@ async fn new_partition_progresses_while_a_key_fills_the_prefetch() {
     let mut fixture = Fixture::new(2).await;
     let mut other = fixture.broker.source(&fixture.subscription).await.unwrap();
     let group = format!("{}.tester", fixture.subscription.source);
-    until("each member has a partition", async || {
+    until("each member has a partition", TIMEOUT, async || {
         let group = group.clone();
         let members = operate(move |operator| operator.group(&group))
             .await

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscription};
 use futures_util::future::try_join_all;
 
-use crate::support::{ack, broker, clean_up, config, operate, position, send, subscription, take, until};
+use crate::support::{
+    TIMEOUT, ack, broker, clean_up, config, operate, position, send, subscription, take, until,
+};
 
 const RECORDS: u32 = 400;
 
@@ -80,7 +82,7 @@ async fn blocked_partitions_block_no_others_and_records_arrive_once_in_order() {
         let (group, topic) = (group.clone(), topic.clone());
         operate(move |operator| operator.committed(&group, &topic)).await
     };
-    until("the others are committed", async || {
+    until("the others are committed", TIMEOUT, async || {
         committed().await.values().filter(|offset| **offset == 400).count() == 5
     })
     .await;

@@ -1,6 +1,6 @@
 //! A source becomes ready again without a record.
 
-use crate::support::{broker, config, delete_topics, subscription, until_not_ready, until_ready};
+use crate::support::{broker, config, delete_topics, subscription, until_down_with, until_up};
 
 #[tokio::test]
 async fn member_without_partitions_is_ready_once_its_topic_is_recreated() {
@@ -13,15 +13,15 @@ async fn member_without_partitions_is_ready_once_its_topic_is_recreated() {
     broker.declare(&subscription).await.unwrap();
     let sources = [broker.source(&subscription).await.unwrap(), broker.source(&subscription).await.unwrap()];
     for source in &sources {
-        until_ready(&source.health()).await;
+        until_up(&source.health()).await;
     }
     delete_topics(vec![subscription.source.clone()]).await;
     for source in &sources {
-        until_not_ready(&source.health(), "does not exist").await;
+        until_down_with(&source.health(), "does not exist").await;
     }
     broker.declare(&subscription).await.unwrap();
     for source in &sources {
-        until_ready(&source.health()).await;
+        until_up(&source.health()).await;
     }
     for source in sources {
         source.close().await.unwrap();

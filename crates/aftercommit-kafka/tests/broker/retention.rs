@@ -49,7 +49,7 @@ async fn until_committed(subscription: &Subscription, offset: i64) {
         let name = subscription.source.clone();
         operate(move |operator| operator.committed(&format!("{name}.tester"), &name)).await[&0] == offset
     };
-    until("the offset is committed", is_committed).await;
+    until("the offset is committed", TIMEOUT, is_committed).await;
 }
 
 /// Publishes one record in each of a committed, an aborted and another committed transaction: six offsets.
@@ -123,7 +123,7 @@ async fn position_passes_a_loss_only_after_it_is_recorded() {
         let source = open().await;
         recorder.reported(1).await;
         source.close().await.unwrap();
-        until("the call is cancelled", async || recorder.waiting() == 0).await;
+        until("the call is cancelled", TIMEOUT, async || recorder.waiting() == 0).await;
         until_committed(&subscription, 1).await;
 
         recorder.release();

@@ -7,7 +7,7 @@ use aftercommit_kafka::{Assignor, connect};
 
 use crate::logs;
 use crate::support::{
-    Topic, body, broker, clean_up, config, publish_to, subscription, take, until_not_ready, until_ready,
+    Topic, body, broker, clean_up, config, publish_to, subscription, take, until_down_with, until_up,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,14 +48,14 @@ async fn conflicting_assignor_is_reported_until_its_members_have_left() {
         (broker(config().with_assignor(Assignor::Range)).await, subscription("assignor"));
     old.declare(&subscription).await.unwrap();
     let first = old.source(&subscription).await.unwrap();
-    until_ready(&first.health()).await;
+    until_up(&first.health()).await;
 
     let second = broker(config()).await.source(&subscription).await.unwrap();
-    until_not_ready(&second.health(), "assignor cooperative-sticky").await;
+    until_down_with(&second.health(), "assignor cooperative-sticky").await;
     logs::wait_for(&[&subscription.source, "Inconsistent group protocol"]).await;
 
     first.close().await.unwrap();
-    until_ready(&second.health()).await;
+    until_up(&second.health()).await;
     second.close().await.unwrap();
     clean_up(&subscription).await;
 }
@@ -67,7 +67,7 @@ async fn session_timeout_that_the_broker_rejects_is_reported() {
     let subscription = subscription("session");
     broker.declare(&subscription).await.unwrap();
     let source = broker.source(&subscription).await.unwrap();
-    until_not_ready(&source.health(), "group.max.session.timeout.ms").await;
+    until_down_with(&source.health(), "group.max.session.timeout.ms").await;
     source.close().await.unwrap();
     clean_up(&subscription).await;
 }

@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, Source, Subscription};
 use aftercommit_kafka::{Config, Start};
 
 use crate::support::{
-    ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until_ready,
+    ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until_up,
 };
 
 fn latest() -> Config {
@@ -28,7 +28,7 @@ async fn topic(partitions: u16) -> (Arc<dyn Broker>, Subscription) {
 
 async fn ready(broker: &dyn Broker, subscription: &Subscription) -> Box<dyn Source> {
     let source = broker.source(subscription).await.unwrap();
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     source
 }
 

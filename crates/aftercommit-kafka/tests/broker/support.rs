@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Delivery, Destination, Message, Signal, Source, Subscription};
+use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscription};
 use aftercommit_kafka::Config;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::OwnedMessage;
 use rdkafka::{Offset, TopicPartitionList};
 use test_servers::services::kafka::Operator;
-pub(crate) use test_support::broker::{TIMEOUT, ack, only_finding, refused, send, take, take_one};
+pub(crate) use test_support::broker::{
+    TIMEOUT, ack, only_finding, refused, send, take, take_one, until_down_with, until_up,
+};
 use test_support::kafka::server::with_long_timeouts;
+pub(crate) use test_support::until::until;
 use tokio::task::spawn_blocking;
 
 /// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
@@ -147,27 +150,4 @@ pub(crate) async fn publish_to(broker: &dyn Broker, topic: &str, partition: u16,
         let to = Destination::new(topic).with_routing_key(partition.to_string());
         send(&*publisher, to, Message::new(*body)).await.unwrap();
     }
-}
-
-/// Returns whether the condition became true before the timeout.
-async fn eventually(condition: impl AsyncFn() -> bool) -> bool {
-    let waiting = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waiting).await.is_ok()
-}
-
-pub(crate) async fn until(expected: &str, condition: impl AsyncFn() -> bool) {
-    assert!(eventually(condition).await, "timed out waiting until {expected}");
-}
-
-pub(crate) async fn until_ready(health: &Signal) {
-    assert!(eventually(async || health.is_up()).await, "not ready: {:?}", health.reason());
-}
-
-pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
-    let has_reason = async || health.reason().is_some_and(|found| found.contains(reason));
-    assert!(eventually(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
 }

@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::logs;
 use crate::support::{
-    ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one, unique,
+    TIMEOUT, ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one,
+    unique, until,
 };
 
 const SHORT: Duration = Duration::from_millis(1500);
@@ -166,12 +167,7 @@ async fn check_member_crash(assignor: Assignor) {
         assert!(since.elapsed() >= wait, "delivered early, after {:?}: {early:?}", since.elapsed());
     }
     let mut source = second.source(&own).await.unwrap();
-    let joined = async {
-        while !is_balanced(&server, &own).await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), joined).await.expect("two members should get two partitions each");
+    until("two members with two partitions each", TIMEOUT, || is_balanced(&server, &own)).await;
     route.disconnect();
     drop(crashing);
     let mut received = BTreeSet::new();

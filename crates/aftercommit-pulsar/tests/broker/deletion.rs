@@ -10,7 +10,9 @@ use test_support::broker::{refused, send};
 use test_support::pulsar::server::{NODES, ProxiedRoute, route_config, with_long_timeouts};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::{SUBSCRIPTION, Topic, ack, numbers, take, until, until_down, until_up, with_timeout};
+use crate::support::{
+    SUBSCRIPTION, TIMEOUT, Topic, ack, numbers, take, until, until_down, until_up, with_timeout,
+};
 
 type Deletion = fn(&Operator, &str) -> test_servers::Result<()>;
 
@@ -66,7 +68,7 @@ async fn delete_in_use(topic: &Topic, route: &ProxiedRoute, health: &Signal, del
         let reason = health.reason().expect("the source resubscribed");
         reason.contains("does not exist")
     };
-    until("health to report the deletion", is_reported).await;
+    until("health to report the deletion", TIMEOUT, is_reported).await;
 }
 
 #[tokio::test]

@@ -5,13 +5,14 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker as _, Delivery, SettleError, Settled, Signal, Source, Subscription};
+use aftercommit_core::{Broker as _, Delivery, SettleError, Settled, Source, Subscription};
 use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 use test_servers::services::pulsar::{Operator, Start};
-pub(crate) use test_support::broker::{TIMEOUT, take, take_one};
+pub(crate) use test_support::broker::{TIMEOUT, take, take_one, until_down, until_up};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
+pub(crate) use test_support::until::until;
 
 /// After this long without a message, no more are expected.
 pub(crate) const QUIET: Duration = Duration::from_millis(700);
@@ -80,17 +81,8 @@ impl Topic {
     /// Retries until the broker admits the consumer within the configured timeouts.
     pub(crate) async fn source_with_retries(&self, config: Config, prefetch: u16) -> Box<dyn Source> {
         let subscription = self.subscription(prefetch);
-        let opening = async {
-            loop {
-                if let Ok(broker) = Pulsar::connect(config.clone()).await
-                    && let Ok(source) = broker.source(&subscription).await
-                {
-                    return source;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        with_timeout(opening).await
+        let open = async || Pulsar::connect(config.clone()).await?.source(&subscription).await;
+        until("a source", TIMEOUT, async || open().await.map_err(|error| error.to_string())).await
     }
 
     /// Publishes these numbers, each a message of its own.
@@ -134,7 +126,7 @@ impl Topic {
 
     /// Waits until the broker reports this many unacknowledged entries.
     pub(crate) async fn until_entries(&self, count: u64) {
-        until("the backlog to change", async || self.entries().await == count).await;
+        until("the backlog to change", TIMEOUT, async || self.entries().await == count).await;
     }
 }
 
@@ -154,16 +146,6 @@ client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if 
     let mut command = tokio::process::Command::from(python);
     command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);
     assert!(with_timeout(command.status()).await.unwrap().success(), "the Python client failed");
-}
-
-/// Fails the test unless the condition becomes true.
-pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let polling = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, polling).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
@@ -196,14 +178,6 @@ pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
 /// Settles concurrently, as the inbox consumer does for a batch.
 pub(crate) async fn ack_all(deliveries: Vec<Delivery>) -> Vec<Result<Settled, SettleError>> {
     futures_util::future::join_all(deliveries.into_iter().map(ack)).await
-}
-
-pub(crate) async fn until_up(health: &Signal) {
-    until("health to go up", async || health.is_up()).await;
-}
-
-pub(crate) async fn until_down(health: &Signal) {
-    until("health to go down", async || !health.is_up()).await;
 }
 
 /// Cuts a client off from the broker, as a crash would. The REST API stays reachable.

@@ -8,15 +8,14 @@ mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_core::{Broker, Signal, Source};
+use aftercommit_core::{Broker, Source};
 use aftercommit_rabbitmq::Config;
-use tokio::time::{Instant, sleep};
+use test_support::broker::{until_down, until_up};
 use url::Url;
 
-use crate::support::{Queue, TIMEOUT, broker, long_timeouts};
+use crate::support::{Queue, broker, long_timeouts};
 
 /// A queue on the shared server, reached through a proxy.
 struct Proxied {
@@ -43,21 +42,4 @@ impl Proxied {
     async fn source(&self) -> Box<dyn Source> {
         self.broker.source(&self.direct.subscription).await.unwrap()
     }
-}
-
-/// Waits for a condition, with a timeout.
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until {what}");
-        sleep(Duration::from_millis(5)).await;
-    }
-}
-
-async fn until_up(health: &Signal) {
-    until("health is up", || health.is_up()).await;
-}
-
-async fn until_down(health: &Signal) {
-    until("health is down", || !health.is_up()).await;
 }

@@ -6,10 +6,10 @@ use aftercommit_core::{Destination, Message, RetryPolicy, Signal, Subscription};
 use aftercommit_rabbitmq::Config;
 use serde_json::json;
 use test_servers::services::rabbitmq::Cluster;
+use test_support::until::until;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::block_in_place;
-use tokio::time::{Instant, interval};
 
 use crate::management;
 use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, recv_one, send, unique};
@@ -48,15 +48,16 @@ async fn tiers_and_dead_letters_inherit_the_number_of_replicas() {
     }
 }
 
-async fn until(signals: &[Signal], is_up: bool, within: Duration) {
-    let (deadline, mut ticks) = (Instant::now() + within, interval(Duration::from_millis(100)));
-    while signals.iter().any(|signal| signal.is_up() != is_up) {
-        assert!(
-            ticks.tick().await < deadline,
-            "{:?}",
-            signals.iter().map(Signal::reason).collect::<Vec<_>>()
-        );
-    }
+async fn until_all(signals: &[Signal], is_up: bool, within: Duration) {
+    let poll = async || {
+        let reasons: Vec<_> = signals.iter().map(Signal::reason).collect();
+        if signals.iter().all(|signal| signal.is_up() == is_up) {
+            Ok(())
+        } else {
+            Err(format!("{reasons:?}"))
+        }
+    };
+    until("every signal changes", within, poll).await;
 }
 
 /// The leader keeps responding and does not notify its consumers.
@@ -100,15 +101,15 @@ async fn idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     let unacked = recv_one(&mut source).await;
     sources.push(source);
     let signals: Vec<_> = sources.iter().map(|source| source.health()).collect();
-    until(&signals, true, TIMEOUT).await;
+    until_all(&signals, true, TIMEOUT).await;
 
     block_in_place(|| cluster.nodes()[1..].iter().rev().for_each(|node| node.kill().unwrap()));
     ack(unacked).await.unwrap();
-    until(&signals, false, Duration::from_secs(30)).await;
+    until_all(&signals, false, Duration::from_secs(30)).await;
     for signal in &signals {
         assert!(signal.reason().unwrap().contains("majority"), "{:?}", signal.reason());
     }
     assert_ne!(survivor.lag(&leaderless).await.ok().flatten(), Some(0));
     block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.start_again().unwrap()));
-    until(&signals, true, TIMEOUT).await;
+    until_all(&signals, true, TIMEOUT).await;
 }

@@ -5,6 +5,7 @@ use aftercommit_core::{
 };
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
+use test_support::until::until;
 
 use crate::support::{
     Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, recv_one, send, text,
@@ -18,28 +19,22 @@ fn refused(findings: &[Finding]) -> Vec<&Finding> {
 
 /// Repeats the check until the finding appears, because policies become visible late.
 async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
-    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
-    loop {
+    let poll = async || {
         let findings = queue.broker.check(&queue.subscription).await.unwrap();
-        if let Some(found) =
-            findings.iter().find(|found| found.severity == severity && found.what.contains(what))
-        {
-            return found.clone();
-        }
-        assert!(tokio::time::Instant::now() < deadline, "no {what:?} in {findings:?}");
-    }
+        let found = findings.iter().find(|found| found.severity == severity && found.what.contains(what));
+        found.cloned().ok_or_else(|| format!("{findings:?}"))
+    };
+    until(what, support::TIMEOUT, poll).await
 }
 
 /// The findings once the broker reports the policies of new queues, which it does with their statistics.
 async fn check_with_policies(broker: &dyn Broker, subscription: &Subscription) -> Vec<Finding> {
-    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
-    loop {
+    let poll = async || {
         let findings = broker.check(subscription).await.unwrap();
-        if findings.iter().all(|found| !found.what.contains("not visible yet")) {
-            return findings;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{findings:?}");
-    }
+        let are_visible = findings.iter().all(|found| !found.what.contains("not visible yet"));
+        if are_visible { Ok(findings) } else { Err(format!("{findings:?}")) }
+    };
+    until("the policies are visible", support::TIMEOUT, poll).await
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use aftercommit_core::{Backlog, BrokerError, Destination, Message, Outgoing};
 use aftercommit_rocketmq::Config;
 use serde_json::json;
 use test_servers::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
+use test_support::broker::until_up;
 
 use crate::support::{
     TIMEOUT, body, consume, declared, mqadmin, node, publish, recv_one, send, shared_url, until,
@@ -133,7 +134,7 @@ async fn disabled_group_sets_health_down_with_the_broker_reason() {
         enable(true);
     };
     assert_eq!(body(&tokio::join!(consume(&mut source), operating).0), "waited");
-    until("ready", TIMEOUT, async || health.is_up()).await;
+    until_up(&health).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,7 +146,7 @@ async fn frozen_server_is_detected_without_a_closed_connection() {
     node.freeze().unwrap();
     until("not ready", NOT_READY_WITHIN, async || !health.is_up()).await;
     node.thaw().unwrap();
-    until("ready", TIMEOUT, async || health.is_up()).await;
+    until_up(&health).await;
     send(&*broker, &subscription, Message::new("thawed")).await;
     assert_eq!(body(&*consume(&mut source).await), "thawed");
 }

@@ -3,6 +3,7 @@
 use aftercommit_core::{Message, Order};
 use serde_json::json;
 use test_servers::services::rocketmq::NodeOptions;
+use test_support::broker::until_up;
 
 use crate::support::{
     TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url,
@@ -75,7 +76,7 @@ async fn orderly_group_with_unread_redeliveries_is_refused_until_fixed() {
     source.close().await.unwrap();
     mqadmin(commands[1]);
     until("a start", TIMEOUT, async || broker.source(&subscription).await.is_ok()).await;
-    until("ready", TIMEOUT, async || health_source.health().is_up()).await;
+    until_up(&health_source.health()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

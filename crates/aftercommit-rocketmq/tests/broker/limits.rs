@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{Message, Redelivered, chain};
 use test_servers::services::rocketmq::NodeOptions;
+use test_support::broker::until_up;
 use test_support::losses::HeldRecorder;
 
 use crate::support::{
@@ -53,7 +54,7 @@ async fn message_removed_by_the_delivery_limit_is_reported() {
     let other = connect(&proxy_only).await.source(&subscription).await.unwrap();
     assert!(is_named(other.health().reason()));
     mqadmin(&format!("deleteTopic -c DefaultCluster -t %DLQ%{}--billing", subscription.source));
-    until("ready", TIMEOUT, async || source.health().is_up()).await;
+    until_up(&source.health()).await;
 }
 
 /// The broker first deletes files one minute after its start.

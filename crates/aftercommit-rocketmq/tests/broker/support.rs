@@ -1,18 +1,15 @@
 //! Helpers shared by these tests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{
     Broker, Delivery, Destination, Message, Outgoing, PublishError, Receipt, Settled, Source, Subscription,
 };
 use aftercommit_rocketmq::Config;
 use test_servers::services::rocketmq::{self, Node, NodeOptions};
+pub(crate) use test_support::until::{TIMEOUT, until};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The shared server's URL, with more query keys.
 pub(crate) fn shared_url(query: &str) -> String {
@@ -91,14 +88,4 @@ pub(crate) fn body(message: &Message) -> String {
 pub(crate) async fn findings(broker: &dyn Broker, subscription: &Subscription) -> String {
     let found = broker.check(subscription).await.unwrap();
     found.iter().map(|finding| format!("{:?} {finding}\n", finding.severity)).collect()
-}
-
-pub(crate) async fn until(what: &str, limit: Duration, mut condition: impl AsyncFnMut() -> bool) {
-    let polling = async {
-        let mut pacer = Pacer::start();
-        while !condition().await {
-            pacer.pause().await;
-        }
-    };
-    timeout(limit, polling).await.unwrap_or_else(|_| panic!("{what}: not within {limit:?}"));
 }

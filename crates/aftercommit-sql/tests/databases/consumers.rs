@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::identity::position;
 use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
+use test_support::until::until_true;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, Store, billing};
@@ -36,13 +36,7 @@ async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message
 /// Waits for `total` outcomes, and returns how many were applied and how many were duplicates.
 async fn outcomes(running: &Running, total: u64) -> [u64; 2] {
     let counts = || [Outcome::Applied, Outcome::Duplicate].map(|outcome| running.counts().get(outcome));
-    let wait = async {
-        let mut pacer = Pacer::start();
-        while counts().iter().sum::<u64>() < total {
-            pacer.pause().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap();
+    until_true("the outcomes", Duration::from_secs(30), || counts().iter().sum::<u64>() >= total).await;
     counts()
 }
 

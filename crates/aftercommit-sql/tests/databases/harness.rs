@@ -4,14 +4,13 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Lease, Running, lease_fn};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_model_store::Edit;
 use async_trait::async_trait;
-use tokio::time::Instant;
+pub(crate) use test_support::until::eventually;
 
 use crate::database::{Database, Store, billing};
 
@@ -151,17 +150,6 @@ impl<'a, S: Store> Harness<'a, S> {
     /// Ends every delay and lease.
     pub(crate) async fn make_due(&self) {
         self.database.store.edit(Edit::AgeDueTimes(Duration::from_hours(2))).await;
-    }
-}
-
-pub(crate) async fn eventually<T: PartialEq + std::fmt::Debug>(find: impl AsyncFn() -> T, expected: T) {
-    let (deadline, mut pacer) = (Instant::now() + Duration::from_secs(40), Pacer::start());
-    loop {
-        let found = find().await;
-        if found == expected || Instant::now() > deadline {
-            return assert_eq!(found, expected);
-        }
-        pacer.pause().await;
     }
 }
 

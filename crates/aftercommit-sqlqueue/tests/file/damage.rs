@@ -8,8 +8,9 @@ use aftercommit_core::{BrokerError, Message, PublishError};
 use aftercommit_sqlqueue::{Config, SqlQueue};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
+use test_support::broker::until_down;
 
-use crate::support::{Fixture, ack, body, take, until, until_up};
+use crate::support::{Fixture, ack, body, take, until_up};
 
 const MESSAGES: usize = 50;
 
@@ -46,7 +47,7 @@ async fn assert_reported_until_restored(damage: impl FnOnce(&mut Vec<u8>)) {
     };
     tokio::select! {
         batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
-        () = until("the source is down", || !health.is_up()) => {}
+        () = until_down(&health) => {}
     }
     assert_reported(&health.reason().unwrap());
     let error = fixture.publish(Message::new("new")).await.unwrap_err();
@@ -108,7 +109,7 @@ async fn missing_table_is_reported_until_restored() {
     fixture.execute("ALTER TABLE aftercommit_queue_contents RENAME TO gone").await;
     tokio::select! {
         batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
-        () = until("the source is down", || !health.is_up()) => {}
+        () = until_down(&health) => {}
     }
     let reason = health.reason().unwrap();
     assert!(reason.contains("queue.db") && reason.contains("tables"), "{reason}");

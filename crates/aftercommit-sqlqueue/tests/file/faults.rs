@@ -5,9 +5,11 @@ use aftercommit_core::{Broker as _, BrokerError, Message, PublishError};
 use aftercommit_sqlqueue::{Config, SqlQueue};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode};
 use sqlx::{ConnectOptions as _, Connection as _};
+use test_support::broker::until_down_with;
+use test_support::until::until_true;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Fixture, TIMEOUT, ack, body, take, until, until_up};
+use crate::support::{Fixture, TIMEOUT, ack, body, take, until_up};
 
 async fn lock(fixture: &Fixture) -> sqlx::sqlite::SqliteConnection {
     let mut holder = fixture.external_connection().await;
@@ -54,7 +56,7 @@ async fn lock_timeout_is_reported_and_loses_no_message() {
     assert_eq!(fixture.total().await, 1);
     tokio::select! {
         batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
-        () = until("a source that cannot claim is down", || !health.is_up()) => {}
+        () = until_true("a source that cannot claim is down", TIMEOUT, || !health.is_up()) => {}
     }
     let reason = health.reason().expect("health should be down");
     assert!(reason.contains("queue.db") && reason.contains("write lock"), "{reason}");
@@ -73,7 +75,7 @@ async fn source_recovers_when_the_file_is_writable_again() {
     fixture.send(&["1"]).await;
     let delivery = take(&mut source).await;
     let holder = lock(&fixture).await;
-    until("a renewal has failed", || !health.is_up()).await;
+    until_true("a renewal has failed", TIMEOUT, || !health.is_up()).await;
     holder.close().await.unwrap();
     until_up(&health).await;
     ack(delivery).await.unwrap();
@@ -106,7 +108,7 @@ async fn source_reports_a_damaged_file_and_resumes_after_a_restore() {
     fs::rename(current, &saved).unwrap();
     fs::create_dir(current).unwrap();
     fs::write(fixture.path(), vec![0xa5; 64 << 10]).unwrap();
-    until("the source is down", || health.reason().is_some_and(|reason| reason.contains("damaged"))).await;
+    until_down_with(&health, "damaged").await;
     let error = fixture.publish(Message::new("nowhere")).await.unwrap_err();
     assert!(
         matches!(error, PublishError::Unknown { .. }) && error.to_string().contains("damaged"),
@@ -132,8 +134,7 @@ async fn publish_to_a_deleted_file_fails() {
     fs::remove_file(fixture.path()).unwrap();
     let error = fixture.publish(Message::new("2")).await.unwrap_err();
     assert!(matches!(error, PublishError::Unknown { .. }) && error.to_string().contains("gone"), "{error}");
-    until("the source is down", || source.health().reason().is_some_and(|reason| reason.contains("gone")))
-        .await;
+    until_down_with(&source.health(), "gone").await;
     assert!(!fixture.path().exists(), "only connect may create the file");
     // A new connection creates an empty file, which all users then share.
     let recreated = SqlQueue::connect(Config::at(fixture.path()).unwrap()).await.unwrap();
@@ -159,10 +160,7 @@ async fn close_keeps_the_wal_of_a_replacement_file() {
         .execute(&mut new)
         .await
         .unwrap();
-    until("the source is down", || {
-        source.health().reason().is_some_and(|reason| reason.contains("no queue tables"))
-    })
-    .await;
+    until_down_with(&source.health(), "no queue tables").await;
     fixture.publish(Message::new("2")).await.unwrap_err();
     let broker = fixture.queue;
     drop((source, fixture.publisher, broker));

@@ -17,9 +17,8 @@ use sqlx::sqlite::{
 };
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use test_support::until::{TIMEOUT, until};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const MESSAGES: usize = 20;
 
 /// Effects have no unique key, which would hide a broken inbox. Triggers preserve attempts, which are deleted on
@@ -126,7 +125,7 @@ impl Fixture {
 
     /// Waits until everything is applied, and checks that no attempt was counted and nothing was dead-lettered.
     async fn assert_recovers(&self, running: Running) {
-        until("the queue is empty", async || self.depth().await == 0).await;
+        until("the queue is empty", TIMEOUT, async || self.depth().await == 0).await;
         running.shut_down();
         running.ended().await.unwrap();
         assert_eq!(self.number("SELECT count(*) FROM effects").await, MESSAGES);
@@ -136,18 +135,10 @@ impl Fixture {
     }
 }
 
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Waits until consumption has paused with these words in the reason.
 async fn until_reported(running: &Running, words: &[&str]) {
     let health = running.health();
-    until(&format!("health reports {words:?}"), async || {
+    until(&format!("health reports {words:?}"), TIMEOUT, async || {
         let problems = health.not_ready();
         let database_problems = problems.iter().filter(|problem| problem.part == "database");
         database_problems
@@ -167,7 +158,7 @@ async fn consumer_recovers_from_a_full_disk() {
     fixture.publish().await;
     until_reported(&running, &["disk is full"]).await;
     // More often than the limit for a handler that breaks its connection every time.
-    until("the handler has been retried", async || handler.calls.load(Ordering::SeqCst) >= 9).await;
+    until("the handler has been retried", TIMEOUT, async || handler.calls.load(Ordering::SeqCst) >= 9).await;
     until_reported(&running, &["disk is full"]).await;
     assert_eq!(fixture.number("SELECT count(*) FROM effects").await, 0);
     fixture.run("DELETE FROM filler").await;
@@ -205,7 +196,7 @@ async fn consumer_recovers_from_a_long_held_lock() {
     let mut holder = fixture.connection().await;
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut holder).await.unwrap();
     fixture.publish().await;
-    until("a message leaves its lane", async || running.counts().get(Outcome::Retried) > 0).await;
+    until("a message leaves its lane", TIMEOUT, async || running.counts().get(Outcome::Retried) > 0).await;
     holder.close().await.unwrap();
     fixture.assert_recovers(running).await;
 }

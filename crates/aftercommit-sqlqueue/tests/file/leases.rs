@@ -1,9 +1,10 @@
 use std::time::Duration;
 
 use aftercommit_core::{Message, Redelivered, Redelivery, SettleError, Settled};
+use test_support::until::{until, until_true};
 use tokio::time::Instant;
 
-use crate::support::{Fixture, VISIBILITY, ack, body, take, until, until_depth};
+use crate::support::{Fixture, TIMEOUT, VISIBILITY, ack, body, take, until_depth};
 
 /// Holds a lease across several renewals. The timeout far exceeds any renewal delay on a busy machine.
 #[tokio::test]
@@ -14,13 +15,9 @@ async fn lease_is_renewed_during_a_long_handler() {
     let (mut source, mut other) = (fixture.source().await, fixture.source().await);
     let delivery = take(&mut source).await;
     let first = fixture.lease().await;
-    let renewed = async {
-        while fixture.lease().await < first + i64::try_from(visibility.as_millis()).unwrap() / 2 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
+    let renewed = first + i64::try_from(visibility.as_millis()).unwrap() / 2;
     tokio::select! {
-        renewed = tokio::time::timeout(crate::support::TIMEOUT, renewed) => renewed.expect("lease not renewed"),
+        () = until("the lease is renewed", TIMEOUT, async || fixture.lease().await >= renewed) => {}
         batch = other.recv(1) => panic!("unexpected delivery: {batch:?}"),
     }
     assert!(!delivery.is_lost());
@@ -38,7 +35,7 @@ async fn lease_taken_over_is_lost_and_settles_nothing() {
     fixture.execute("UPDATE aftercommit_queue_messages SET token = zeroblob(16)").await;
     // The table decides even before the source notices.
     assert!(matches!(ack(one).await, Err(SettleError::Lost { .. })));
-    until("the next renewal detects the lost lease", || two.is_lost()).await;
+    until_true("the next renewal detects the lost lease", TIMEOUT, || two.is_lost()).await;
     assert!(matches!(two.release(Redelivery::Now).await, Err(SettleError::Lost { .. })));
     assert_eq!(fixture.total().await, 2, "nothing should be settled");
 }

@@ -10,7 +10,9 @@ use aftercommit_sqlqueue::{Config, Depth, SqlQueue};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+pub(crate) use test_support::broker::until_up;
+use test_support::until::until;
+use tokio::time::timeout;
 
 /// How long anything may take before a test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -96,32 +98,11 @@ pub(crate) fn body(delivery: &Delivery) -> &[u8] {
     delivery.message.body.as_deref().unwrap_or_default()
 }
 
-/// Waits until a source is up, or fails with its last health reason.
-pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
-    let end = Instant::now() + TIMEOUT;
-    while let Some(reason) = health.reason() {
-        assert!(Instant::now() < end, "still down after {TIMEOUT:?}: {reason}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
-pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Waits until the queue has this depth.
 pub(crate) async fn until_depth(fixture: &Fixture, condition: impl Fn(Depth) -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    loop {
+    let poll = async || {
         let depth = fixture.queue.depth("orders").await.unwrap();
-        if condition(depth) {
-            return;
-        }
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} at {depth:?}");
-        sleep(Duration::from_millis(10)).await;
-    }
+        if condition(depth) { Ok(()) } else { Err(format!("{depth:?}")) }
+    };
+    until("the depth", TIMEOUT, poll).await;
 }

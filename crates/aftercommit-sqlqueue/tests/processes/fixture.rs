@@ -12,9 +12,10 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions as _, Connection as _};
 use tempfile::TempDir;
+use test_support::until::until;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::roles::ROLE;
 
@@ -90,11 +91,12 @@ impl Fixture {
     }
 
     pub(crate) async fn until_effects(&self, minimum: i64) {
-        until(&format!("there are {minimum} effects"), async || self.effects().await >= minimum).await;
+        until(&format!("{minimum} effects"), TIMEOUT, async || self.effects().await >= minimum).await;
     }
 
     pub(crate) async fn until_empty(&self) {
-        until("the queue is empty", async || self.queue.depth("orders").await.unwrap().total() == 0).await;
+        until("an empty queue", TIMEOUT, async || self.queue.depth("orders").await.unwrap().total() == 0)
+            .await;
     }
 
     /// One effect for each of the ids `0`, `1`, …, with no attempt spent and no dead letter.
@@ -118,7 +120,7 @@ impl Fixture {
     /// Stops a process outside a write to the queue: one that is frozen inside holds the lock until it is continued.
     pub(crate) async fn freeze(&self, process: &Process) {
         let no_wait = SqliteConnectOptions::new().filename(self.file()).busy_timeout(Duration::ZERO);
-        until("the process is stopped outside a write", async || {
+        until("the process is stopped outside a write", TIMEOUT, async || {
             process.suspend();
             let mut conn = no_wait.connect().await.unwrap();
             let free = sqlx::raw_sql("BEGIN IMMEDIATE; ROLLBACK").execute(&mut conn).await.is_ok();
@@ -218,13 +220,5 @@ impl Process {
 
     pub(crate) async fn kill(mut self) {
         self.child.kill().await.unwrap();
-    }
-}
-
-pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition().await {
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
-        sleep(Duration::from_millis(20)).await;
     }
 }

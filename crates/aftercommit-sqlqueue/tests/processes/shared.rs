@@ -7,10 +7,11 @@ use aftercommit_core::Broker as _;
 use rustix::process::Signal;
 use sqlx::ConnectOptions as _;
 use sqlx::sqlite::SqliteConnectOptions;
+use test_support::until::until;
 use tokio::time::{sleep, timeout};
 
 use crate::TestResult;
-use crate::fixture::{BUSY_TIMEOUT, Fixture, Process, TIMEOUT, config, subscription, until};
+use crate::fixture::{BUSY_TIMEOUT, Fixture, Process, TIMEOUT, config, subscription};
 
 /// A worker is killed three times with deliveries in flight; the next one receives what was unsettled.
 pub(crate) async fn killed() -> TestResult {
@@ -146,6 +147,7 @@ pub(crate) async fn concurrent_creation() -> TestResult {
         creator.expect_line("created").await;
     }
     let queue = aftercommit_sqlqueue::SqlQueue::connect(config(&file)).await?;
-    until("everything is declared", async || queue.check(&subscription()).await.unwrap().is_empty()).await;
+    until("everything is declared", TIMEOUT, async || queue.check(&subscription()).await.unwrap().is_empty())
+        .await;
     Ok(())
 }

@@ -13,6 +13,7 @@ use aftercommit::{
     Broker, Consumer, DeadLetters, Failure, FailureClass, Handled, Message, Running, handler_fn,
 };
 use tempfile::TempDir;
+use test_support::until::{TIMEOUT, until};
 
 use crate::fixture::{
     DEAD, QUEUE, broker, dead_letter_all, dead_letter_of, dead_letters, keyed, subscription,
@@ -61,12 +62,10 @@ impl Shop {
     }
 
     async fn until(&self, what: &str, condition: impl AsyncFn() -> bool) {
-        let waited = tokio::time::timeout(Duration::from_secs(120), async {
-            while !condition().await {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        });
-        assert!(waited.await.is_ok(), "timed out waiting until {what}; {} effects", self.effects().await);
+        let poll = async || {
+            if condition().await { Ok(()) } else { Err(format!("{} effects", self.effects().await)) }
+        };
+        until(what, TIMEOUT, poll).await;
     }
 }
 

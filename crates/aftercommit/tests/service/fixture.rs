@@ -1,14 +1,13 @@
 //! A database without aftercommit's tables, and a broker without queues.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use aftercommit::memory::{MemoryBroker, Settings, Time};
 use aftercommit::outbox::{Event, OutboxStore as _};
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::{Destination, Failure, Handled, Handler, Message, Service, Subscription, raw_fn};
-use tokio::time::{Instant, sleep};
+pub(crate) use test_support::until::eventually;
 
 pub(crate) struct Fixture {
     pub(crate) store: SqliteInbox,
@@ -72,15 +71,4 @@ pub(crate) async fn while_running(service: Service<SqliteInbox>, test: impl Futu
     test.await;
     handle.shut_down();
     running.await.unwrap().unwrap();
-}
-
-pub(crate) async fn eventually<T: PartialEq + std::fmt::Debug>(find: impl AsyncFn() -> T, expected: T) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let found = find().await;
-        if found == expected || Instant::now() > deadline {
-            return assert_eq!(found, expected);
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
 }

@@ -9,7 +9,7 @@ use aftercommit_core::{ConsumerName, Destination, EventType, Failure, History, M
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::products::{self, Product};
 use aftercommit_end_to_end::unique_suffix;
-use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq};
 use aftercommit_inbox::{Consumer, Lease, LeaseRouter, Router};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{PgInbox, PgOutbox};
@@ -209,11 +209,8 @@ async fn rebuild_refills_a_projection_without_its_events_or_is_refused(shop: &Sh
     assert_eq!(shop.rebuild("totals").await.unwrap(), 50);
     let instance = shop.start(shop.orders("totals")).await;
     shop.expect(0..60).await;
-    until("the end of the rebuild", TIMEOUT, || async {
-        let ids = shop.database.number("SELECT count(*) FROM inbox_rebuilds").await;
-        (ids == 0).then_some(()).ok_or(format!("{ids} ids"))
-    })
-    .await;
+    let rebuilds = "SELECT count(*) FROM inbox_rebuilds";
+    until_eq("the end of the rebuild", TIMEOUT, || shop.database.number(rebuilds), 0).await;
     instance.stop().await;
 }
 

@@ -13,7 +13,7 @@ use aftercommit_end_to_end::foreign::Script;
 use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::node::{self, Private};
 use aftercommit_end_to_end::queue::Queue;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{Consumer, Health, metric};
 use test_servers::services::rabbitmq::Node;
 
@@ -59,13 +59,8 @@ async fn ten_thousand_orders_are_applied_once_across_two_broker_restarts() {
     node.wait_until_empty(ORDERS).await;
     until_true("the consumer is ready", TIMEOUT, || running.health().is_ready()).await;
     // Attempts are reset after the settlement.
-    until("attempts of dead letters are reset", TIMEOUT, || async {
-        match db.number("SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0").await {
-            0 => Ok(()),
-            left => Err(format!("{left} remain")),
-        }
-    })
-    .await;
+    let attempts = "SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0";
+    until_eq("attempts of dead letters are reset", TIMEOUT, || db.number(attempts), 0).await;
     running.shut_down();
     running.ended().await.unwrap();
     node.wait_until_empty(ORDERS).await;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, RetryPolicy, Subscription};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, InboxStore, Outcome, batch_fn, handler_fn, lease_fn};
 use aftercommit_outbox::{Event, OutboxStore as _, Relay};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
@@ -61,13 +62,8 @@ impl Fixture {
     async fn run<S: InboxStore>(&self, consumer: Consumer<S>, applied: u64) {
         let relay = Relay::new(self.store.outbox()).start(Arc::clone(&self.broker)).await.unwrap();
         let running = consumer.start(Arc::clone(&self.broker), self.orders.clone()).await.unwrap();
-        let (counts, mut pacer) = (running.counts(), aftercommit_conformance::poll::Pacer::start());
-        let handled = async {
-            while counts.get(Outcome::Applied) < applied {
-                pacer.pause().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(120), handled).await.unwrap();
+        let counts = running.counts();
+        until_true("every message is applied", TIMEOUT, || counts.get(Outcome::Applied) >= applied).await;
         running.until(async {}).await.unwrap();
         relay.until(async {}).await.unwrap();
     }

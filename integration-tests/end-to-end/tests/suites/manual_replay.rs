@@ -17,7 +17,7 @@ use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::products::{self, Product};
 use aftercommit_end_to_end::unique_suffix;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
@@ -100,18 +100,8 @@ async fn manual_replay(product: Product) -> Result<(), BoxError> {
 /// Waits until the message is dead-lettered and its attempts are reset.
 async fn wait_for_dead_letter(database: &Database, is_dead_lettered: impl Fn() -> bool) {
     until_true("the message is dead-lettered", TIMEOUT, is_dead_lettered).await;
-    until("its attempts are reset", TIMEOUT, || async {
-        match database
-            .number(
-                "SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails' AND failures + starts > 0",
-            )
-            .await
-        {
-            0 => Ok(()),
-            _ => Err("not reset yet".to_owned()),
-        }
-    })
-    .await;
+    let attempts = "SELECT count(*) FROM inbox_attempts WHERE message_id = 'fails' AND failures + starts > 0";
+    until_eq("its attempts are reset", TIMEOUT, || database.number(attempts), 0).await;
 }
 
 struct Billing {

@@ -17,7 +17,3 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn start_operator(node: &Node) -> Operator {
     Operator::at(&node.bootstrap(), TIMEOUT).unwrap()
 }
-
-fn until(what: &str, condition: impl FnMut() -> bool) {
-    crate::lifetime::until(what, TIMEOUT, condition);
-}

@@ -4,20 +4,12 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use test_servers::services::{PrivateNode, Server};
+use test_servers::until::holds_within;
 
 const CHILD: &str = "XTASK_TEST_TO_BE_KILLED";
-
-/// Polls `condition` until it holds, and panics after `limit`.
-pub(crate) fn until(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + limit;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out after {limit:?} waiting for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 /// Whether the process exists and is not a zombie.
 pub(crate) fn is_running(pid: i32) -> bool {
@@ -82,6 +74,7 @@ impl ChildTest {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
         let what = format!("the removal of node {} and {}", self.node, self.folder.display());
-        until(&what, limit, || !is_running(self.node) && !self.folder.exists());
+        let is_gone = || !is_running(self.node) && !self.folder.exists();
+        assert!(holds_within(limit, is_gone), "timed out after {limit:?} waiting for {what}");
     }
 }

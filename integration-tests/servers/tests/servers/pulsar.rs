@@ -10,7 +10,3 @@ use std::time::Duration;
 
 /// The timeout for each wait and request.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn until(what: &str, condition: impl FnMut() -> bool) {
-    crate::lifetime::until(what, TIMEOUT, condition);
-}

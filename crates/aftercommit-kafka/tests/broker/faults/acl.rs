@@ -9,7 +9,7 @@ use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
 use crate::logs;
-use crate::support::{ack, consume, publish_to, subscription, take, until_not_ready, until_ready};
+use crate::support::{ack, consume, publish_to, subscription, take, until_down_with, until_up};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS;User:admin
@@ -50,7 +50,7 @@ async fn health_reports_a_revoked_acl_and_recovers_on_an_idle_topic() {
     broker.declare(&subscription).await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
     let (health, topic) = (source.health(), &subscription.source);
-    until_ready(&health).await;
+    until_up(&health).await;
     for (denied, reason) in [
         (format!("Read --topic {topic}"), "Topic authorization failed"),
         (format!("All --topic {topic}.tester.retry"), "Topic authorization failed"),
@@ -59,9 +59,9 @@ async fn health_reports_a_revoked_acl_and_recovers_on_an_idle_topic() {
     ] {
         eprintln!("denying {denied}");
         acl(&node, format!("--add --deny-principal User:app --operation {denied}")).await;
-        until_not_ready(&health, reason).await;
+        until_down_with(&health, reason).await;
         acl(&node, format!("--remove --deny-principal User:app --operation {denied}")).await;
-        until_ready(&health).await;
+        until_up(&health).await;
     }
     publish_to(&*broker, topic, 0, &["allowed"]).await;
     consume(&mut source, "allowed").await;
@@ -79,9 +79,9 @@ async fn tier_access_can_be_revoked_with_failures_in_the_database() {
     let new = old.failures_in_database();
     let topic = &new.source;
     let mut source = broker.source(&new).await.unwrap();
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     let mut other = broker.source(&new).await.unwrap();
-    until_ready(&other.health()).await;
+    until_up(&other.health()).await;
     let tiers = format!("--topic {topic}.tester --resource-pattern-type prefixed");
     acl(&node, format!("--add --deny-principal User:app --operation All {tiers}")).await;
     logs::wait_for(&[topic, "partition cannot be read"]).await;
@@ -93,7 +93,7 @@ async fn tier_access_can_be_revoked_with_failures_in_the_database() {
     };
     let (owner, mut successor) = if is_owner { (source, other) } else { (other, source) };
     ack(first.remove(0)).await.unwrap();
-    until_ready(&owner.health()).await;
+    until_up(&owner.health()).await;
     owner.close().await.unwrap();
 
     // The successor started with the tiers, and is now denied their offsets. It replaces its client within `recv`.
@@ -102,12 +102,12 @@ async fn tier_access_can_be_revoked_with_failures_in_the_database() {
         unexpected = successor.recv(1) => panic!("{unexpected:?}"),
         () = async {
             logs::wait_for(&[topic, "rejoining without"]).await;
-            until_ready(&health).await;
+            until_up(&health).await;
         } => {}
     }
     publish_to(&*broker, topic, 0, &["after the rebalance"]).await;
     consume(&mut successor, "after the rebalance").await;
-    until_ready(&health).await;
+    until_up(&health).await;
     let findings = broker.diagnose(&new).await.unwrap();
     let places = Vec::from_iter(findings.iter().map(|it| &*it.place));
     assert_eq!(places, ["the brokers", &format!("topic {topic}.tester.retry")]);

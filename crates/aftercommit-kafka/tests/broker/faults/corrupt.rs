@@ -10,7 +10,7 @@ use test_servers::services::kafka::{Node, NodeOptions};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
-use crate::support::{consume, publish_to, subscription, unique, until, until_not_ready, until_ready};
+use crate::support::{TIMEOUT, consume, publish_to, subscription, unique, until, until_down_with, until_up};
 
 fn overwrite(log: &Path, old: &str, new: &str) {
     let at = fs::read(log).unwrap().windows(old.len()).position(|bytes| bytes == old.as_bytes()).unwrap();
@@ -37,7 +37,7 @@ async fn corrupt_record_stops_its_partition_until_it_is_intact_again() {
     let mut source = broker.source(&subscription).await.unwrap();
     consume(&mut source, "before").await;
     let stopped = format!("partition 0 of {topic} cannot be read: the record batch at offset 1 is corrupt");
-    until_not_ready(&source.health(), &stopped).await;
+    until_down_with(&source.health(), &stopped).await;
     publish_to(&*broker, topic, 1, &["other partition"]).await;
     consume(&mut source, "other partition").await;
     assert!(source.recv(1).now_or_never().is_none(), "no later record should be delivered");
@@ -45,17 +45,17 @@ async fn corrupt_record_stops_its_partition_until_it_is_intact_again() {
 
     // No later offset was committed either.
     let mut source = broker.source(&subscription).await.unwrap();
-    until_not_ready(&source.health(), &stopped).await;
+    until_down_with(&source.health(), &stopped).await;
     // An eager rebalance revokes the stopped partition and returns it.
     let second = broker.source(&subscription).await.unwrap();
     let has_joined = async || second.health().reason().as_deref() != Some("joining the group");
-    until("a second member has joined", has_joined).await;
+    until("a second member has joined", TIMEOUT, has_joined).await;
     second.close().await.unwrap();
-    until_not_ready(&source.health(), &stopped).await;
+    until_down_with(&source.health(), &stopped).await;
     overwrite(&log, "amount=900", "amount=100");
     consume(&mut source, "amount=100").await;
     consume(&mut source, "after").await;
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     source.close().await.unwrap();
     spawn_blocking(move || drop(node)).await.unwrap();
     fs::remove_dir_all(data).unwrap();

@@ -10,7 +10,7 @@ use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 
 use crate::logs;
-use crate::support::{body, dead, publish_to, retries, take, until_not_ready, until_ready};
+use crate::support::{body, dead, publish_to, retries, take, until_down_with, until_up};
 
 type Cluster = MockCluster<'static, DefaultProducerContext>;
 
@@ -36,13 +36,13 @@ async fn cluster(start: Start) -> (Cluster, Arc<dyn Broker>, Subscription) {
 async fn assert_health_follows(fail: impl FnOnce(&Cluster), reason: &str, restore: impl FnOnce(&Cluster)) {
     let (cluster, broker, subscription) = cluster(Start::Earliest).await;
     let source = broker.source(&subscription).await.unwrap();
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     fail(&cluster);
     let since = Instant::now();
-    until_not_ready(&source.health(), &format!("partition 1 of {TOPIC} cannot be read: {reason}")).await;
+    until_down_with(&source.health(), &format!("partition 1 of {TOPIC} cannot be read: {reason}")).await;
     assert!(since.elapsed() < Duration::from_secs(30), "{:?}", since.elapsed());
     restore(&cluster);
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     source.close().await.unwrap();
 }
 
@@ -67,10 +67,10 @@ async fn start_position_that_cannot_be_determined_is_not_guessed() {
     cluster.request_errors(Api::ListOffsets, &[Code::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
     let health = source.health();
-    until_not_ready(&health, "failed to determine the start position").await;
+    until_down_with(&health, "failed to determine the start position").await;
     cluster.clear_request_errors(Api::ListOffsets);
     let publish = async {
-        until_ready(&health).await;
+        until_up(&health).await;
         publish_to(&*broker, TOPIC, 1, &["new"]).await;
     };
     let (deliveries, ()) = tokio::join!(take(&mut source, 1), publish);
@@ -86,10 +86,10 @@ async fn partitions_assigned_while_access_is_denied_are_read_once_it_is_restored
     publish_to(&*broker, TOPIC, 1, &["waiting"]).await;
     cluster.request_errors(Api::OffsetFetch, &[Code::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
-    until_not_ready(&source.health(), "Group authorization failed").await;
+    until_down_with(&source.health(), "Group authorization failed").await;
     logs::wait_for(&["not authorised to read", TOPIC]).await;
     cluster.clear_request_errors(Api::OffsetFetch);
     assert_eq!(body(&take(&mut source, 1).await[0]), "waiting");
-    until_ready(&source.health()).await;
+    until_up(&source.health()).await;
     source.close().await.unwrap();
 }

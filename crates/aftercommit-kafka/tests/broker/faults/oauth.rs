@@ -14,7 +14,7 @@ use test_servers::services::kafka::{Node, NodeOptions, Security};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::block_in_place;
 
-use crate::support::{ack, consume, send, take_one, until};
+use crate::support::{TIMEOUT, ack, consume, send, take_one, until};
 
 /// A short-lived client keeps its first token, of whose lifetime at least half is left. That must outlast a check on a busy
 /// machine: near the expiry the client reauthenticates twice within a second, which Kafka refuses.
@@ -55,15 +55,17 @@ async fn every_client_authenticates_with_renewed_tokens() {
         send(&*publisher, Destination::new("orders"), Message::new(text)).await.unwrap();
         consume(&mut source, text).await;
         let before = issued.load(Ordering::Relaxed);
-        until("two more tokens", async || issued.load(Ordering::Relaxed) >= before + 2).await;
+        until("two more tokens", TIMEOUT, async || issued.load(Ordering::Relaxed) >= before + 2).await;
     }
     source.close().await.unwrap();
 
     // The administrative requests: settings are read, and settled dead letters are deleted.
     let operator = block_in_place(|| node.operator()).unwrap();
     block_in_place(|| operator.configure_topic("orders", &[("retention.ms", "1000")])).unwrap();
-    until("the check sees the setting", async || !broker.check(&subscription).await.unwrap().is_empty())
-        .await;
+    until("the check sees the setting", TIMEOUT, async || {
+        !broker.check(&subscription).await.unwrap().is_empty()
+    })
+    .await;
     send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
     let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
     ack(take_one(&mut dead_letters).await).await.unwrap();

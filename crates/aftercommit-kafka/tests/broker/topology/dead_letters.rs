@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use crate::logs;
 use crate::support::{
     TIMEOUT, ack, body, broker, clean_up, config, count, dead, operate, send, subscription, take, take_one,
-    unique,
+    unique, until,
 };
 
 struct Fixture {
@@ -59,8 +59,7 @@ impl Fixture {
 
     /// Markers are written after the end of a transaction is acknowledged.
     async fn until_offsets(&self, offsets: i64) {
-        let written = async { while count(&self.topic).await < offsets {} };
-        tokio::time::timeout(TIMEOUT, written).await.unwrap();
+        until("the dead letters", TIMEOUT, async || count(&self.topic).await >= offsets).await;
     }
 
     async fn finish(self, source: Box<dyn Source>) {

@@ -118,7 +118,7 @@ async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
 
     // The REST API's response to the first attempt to resubscribe.
     let is_reported = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
-    until("health to report the expired token", is_reported).await;
+    until("health to report the expired token", TIMEOUT, is_reported).await;
     let config = with_long_timeouts(Config::new(&url).unwrap()).with_token_file(expired.path());
     let error = connect(config).await.err().unwrap();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");

@@ -8,7 +8,7 @@ use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderV
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use test_support::pulsar::server::route_config;
 
-use crate::support::{Topic, ack_all, take, until, with_timeout};
+use crate::support::{TIMEOUT, Topic, ack_all, take, until, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
 const NULLS: &str = r#"
@@ -91,7 +91,7 @@ async fn null_value_waits_while_the_rest_api_is_unavailable() {
     route.proxies()[1].refuse();
     topic.python(NULLS).await;
     let health = source.health();
-    until("health to go down", async || !health.is_up()).await;
+    until("health to go down", TIMEOUT, async || !health.is_up()).await;
     route.proxies()[1].accept().unwrap();
     let all = take(&mut source, 6).await;
     assert_eq!(all.iter().filter(|delivery| delivery.message.body.is_none()).count(), 2);
@@ -123,5 +123,5 @@ async fn partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
     ack_all(take(&mut source, 100).await).await;
     topic.until_entries(0).await;
     let is_logged = || String::from_utf8_lossy(&log.0.lock().unwrap()).contains("at_least=60");
-    until("the warning", async || is_logged()).await;
+    until("the warning", TIMEOUT, async || is_logged()).await;
 }

@@ -8,7 +8,7 @@ use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
 use crate::raw::{abandon_first_of, publish_chunks};
 use crate::support::{
-    SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, number, take, take_one, until, until_up,
+    SUBSCRIPTION, SUBSCRIPTION_TYPES, TIMEOUT, Topic, ack, ack_all, number, take, take_one, until, until_up,
 };
 
 async fn source(topic: &Topic, kind: SubscriptionType) -> Box<dyn Source> {
@@ -91,7 +91,7 @@ async fn message_is_recovered_after_a_consumer_left_between_its_chunks() {
         ack(delivery).await.unwrap();
         topic.until_entries(0).await;
         let subscriptions = async || topic.operate(|operator, name| operator.subscriptions(name)).await;
-        until("the reader to close", async || subscriptions().await == [SUBSCRIPTION]).await;
+        until("the reader to close", TIMEOUT, async || subscriptions().await == [SUBSCRIPTION]).await;
     }
 }
 
@@ -126,13 +126,13 @@ async fn orphaned_chunk_is_reported_until_it_is_completed_or_skipped() {
         let health = source.health();
         let reports = |text| health.reason().is_some_and(|reason| reason.contains(text));
         ack_all(take(&mut source, 3).await).await;
-        until("a report of the first", async || reports(":0 is incomplete")).await;
+        until("a report of the first", TIMEOUT, async || reports(":0 is incomplete")).await;
         assert_eq!(topic.entries().await, 2);
         publish_chunks(&topic, &[("12", 1)]).await;
         let completed = take_one(&mut source).await;
         assert_eq!(number(&completed), 12);
         ack(completed).await.unwrap();
-        until("a report of the second", async || reports(":1 is incomplete")).await;
+        until("a report of the second", TIMEOUT, async || reports(":1 is incomplete")).await;
         topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 1)).await;
         until_up(&health).await;
         topic.until_entries(0).await;

@@ -11,7 +11,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use crate::support::{
-    QUIET, SUBSCRIPTION, Topic, ack_all, numbers, take, take_until_idle, until, until_up, with_timeout,
+    QUIET, SUBSCRIPTION, TIMEOUT, Topic, ack_all, numbers, take, take_until_idle, until, until_up,
+    with_timeout,
 };
 
 const STEPS: &str = "../../integration-tests/foreign/pulsar_steps.py";
@@ -91,5 +92,5 @@ for codec in pulsar.CompressionType.LZ4, pulsar.CompressionType.ZLib, pulsar.Com
 
 async fn until_unreadable(health: &Signal, cause: &str) {
     let has_cause = |reason: String| reason.contains(cause) && reason.contains("topics skip -s tester");
-    until("health to report the cause", async || health.reason().is_some_and(has_cause)).await;
+    until("health to report the cause", TIMEOUT, async || health.reason().is_some_and(has_cause)).await;
 }

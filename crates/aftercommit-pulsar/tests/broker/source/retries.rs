@@ -12,7 +12,7 @@ use test_support::pulsar::server::route_config;
 
 use super::delayed::now;
 use crate::support::{
-    QUIET, SUBSCRIPTION_TYPES, Topic, ack, ack_all, disconnect, number, numbers, take, take_one,
+    QUIET, SUBSCRIPTION_TYPES, TIMEOUT, Topic, ack, ack_all, disconnect, number, numbers, take, take_one,
     take_until_idle, until, until_down, until_up, with_timeout,
 };
 
@@ -174,7 +174,7 @@ async fn missing_retry_topic_is_reported_while_the_source_is_still_read() {
     let health = source.health();
     topic.operate(|operator, name| operator.delete_topic(&format!("{name}.tester.retry"))).await;
     until_down(&health).await;
-    until("health to report the missing topic", async || {
+    until("health to report the missing topic", TIMEOUT, async || {
         health
             .reason()
             .is_some_and(|reason| reason.contains(".tester.retry") && reason.contains("does not exist"))

@@ -9,6 +9,7 @@ use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, Session as 
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
+use test_support::until::until_true;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -308,12 +309,8 @@ async fn handler_that_commits_part_of_its_work_is_dead_lettered() {
         for ending in endings {
             service.handle(&[&format!("{EFFECT}; {ending}")]).await;
         }
-        within(TIMEOUT, "every message is dead-lettered", async {
-            while service.errors().len() < endings.len() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        })
-        .await;
+        until_true("every message is dead-lettered", TIMEOUT, || service.errors().len() >= endings.len())
+            .await;
         for error in service.errors() {
             assert!(error.contains("ended the transaction") && error.contains("partly applied"), "{error}");
         }

@@ -6,6 +6,7 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_conformance::store::{Act, StoreSandbox};
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
+use test_support::until::until_eq;
 
 use super::{billing, expect_new, handle, id, shared_sandbox, store, store_at, within};
 use crate::sandbox::postgres::{Sandbox, claimed};
@@ -82,12 +83,8 @@ async fn proof_after_the_idle_timeout_fails_as_aborted() {
     let options = sandbox.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
     let store = store(&sandbox, options).await;
     let mut slow = claimed(&store, "1").await.unwrap();
-    let ended = async {
-        while sandbox.open_transactions().await.unwrap() > 0 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    within(TIMEOUT, "the server ends the idle transaction", ended).await;
+    let open = async || sandbox.open_transactions().await.unwrap();
+    until_eq("the server ends the idle transaction", TIMEOUT, open, 0).await;
     assert_eq!(slow.prove(&billing(), &[&id("1")]).await.unwrap_err().fault(), Fault::Aborted);
     assert!(slow.rollback().await.is_err());
     drop(slow);

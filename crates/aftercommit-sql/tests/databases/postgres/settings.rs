@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
 use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_sql::PgInboxOptions;
 use futures_util::future::poll_immediate;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
+use test_support::until::until_true;
 
-use super::{billing, expect_new, id, shared_sandbox, store, store_at, within};
+use super::{billing, expect_new, id, shared_sandbox, store, store_at};
 use crate::sandbox::postgres::{Sandbox, claimed};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,13 +70,7 @@ async fn proof_detects_a_handler_that_lowers_durability() {
 
 /// Waits until `sql` returns true on a new connection.
 async fn until(node: &Node, sql: &str) {
-    within(Duration::from_secs(120), sql, async {
-        let mut pacer = Pacer::start();
-        while node.sql(sql).unwrap().trim() != "t" {
-            pacer.pause().await;
-        }
-    })
-    .await;
+    until_true(sql, Duration::from_secs(120), || node.sql(sql).unwrap().trim() == "t").await;
 }
 
 /// The server signals its existing connections before it accepts one with the new value.

@@ -1,7 +1,7 @@
 //! A private RabbitMQ node, for inspecting what a killed consumer leaves behind.
 
 use aftercommit_end_to_end::node::{self, Private};
-use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq};
 use test_servers::services::rabbitmq::{Depth, Depths, Node};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
@@ -47,12 +47,12 @@ impl Server {
 
     /// Waits until the queue has neither ready nor unacknowledged messages.
     pub(crate) async fn until_settled(&'static self, queue: &str) {
-        until("all messages are settled", TIMEOUT, || async {
-            match self.depth(queue).await?.total() {
-                0 => Ok(()),
-                left => Err(format!("{left} remain")),
-            }
-        })
+        until_eq(
+            "all messages are settled",
+            TIMEOUT,
+            || async { self.depth(queue).await.map(|depth| depth.total()) },
+            Ok(0),
+        )
         .await;
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_end_to_end::database::effect;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
@@ -51,10 +51,7 @@ async fn two_copies(name: &str, fails: bool) -> (Fixture, u32) {
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
         fixture.db.schema()
     );
-    until("the second copy waits for the lock", TIMEOUT, || async {
-        if fixture.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
-    })
-    .await;
+    until_eq("the second copy waits for the lock", TIMEOUT, || fixture.db.number(&waits), 1).await;
     resume.notify_one();
     fixture.db.expect_one_effect_each(&["X".to_owned()], TIMEOUT).await;
     fixture.queue.publish(["X"]).await;

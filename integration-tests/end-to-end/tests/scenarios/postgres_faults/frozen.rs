@@ -45,10 +45,8 @@ async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     signal(&child, Signal::STOP);
     let successor = fixture.start(fixture.consumer(inserting_handler())).await;
     proxy.cut();
-    until("the successor finds the frozen handler's claim", TIMEOUT, || async {
-        if fixture.log_lines("55P03").await.is_empty() { Err("no lock timeout".to_owned()) } else { Ok(()) }
-    })
-    .await;
+    let has_timed_out = || async { !fixture.log_lines("55P03").await.is_empty() };
+    until("the successor finds the frozen handler's claim", TIMEOUT, has_timed_out).await;
     let one = ["X".to_owned()];
     fixture.db.expect_one_effect_each(&one, TIMEOUT).await;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::node;
-use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq};
 use aftercommit_inbox::Consumer;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::PgInbox;
@@ -40,10 +40,7 @@ async fn message_released_at_shutdown_is_not_overtaken() {
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
         db.schema()
     );
-    until("the consumer waits for the claim", TIMEOUT, || async {
-        if db.number(&waiting).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
-    })
-    .await;
+    until_eq("the consumer waits for the claim", TIMEOUT, || db.number(&waiting), 1).await;
     running.shut_down();
     running.ended().await.unwrap();
     assert_eq!(db.effects().await, BTreeMap::new());

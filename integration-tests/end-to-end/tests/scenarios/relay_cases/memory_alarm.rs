@@ -5,7 +5,7 @@ use aftercommit_core::Message;
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::queue::Queue;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::PgInbox;
@@ -45,13 +45,8 @@ async fn blocked_publishing_holds_no_transaction() {
 
     let is_down = || relay.signals().iter().any(|signal| signal.part() == "broker" && !signal.is_up());
     until_true("the relay reports the broker as down", TIMEOUT, is_down).await;
-    until("handlers keep running", TIMEOUT, || async {
-        match db.number("SELECT count(*) FROM effects WHERE message_id LIKE 'order-%'").await {
-            50 => Ok(()),
-            found => Err(format!("{found} orders are handled")),
-        }
-    })
-    .await;
+    let handled = "SELECT count(*) FROM effects WHERE message_id LIKE 'order-%'";
+    until_eq("handlers keep running", TIMEOUT, || db.number(handled), 50).await;
     db.assert_no_idle_transaction().await;
     drop(pool.acquire().await.expect("a connection for the application"));
 

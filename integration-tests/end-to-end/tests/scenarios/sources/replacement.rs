@@ -7,7 +7,7 @@ use aftercommit::admin::status::Kind;
 use aftercommit_core::Severity;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::products::{self, Product};
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq, until_true};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use futures_util::future::join_all;
 use test_servers::services;
@@ -200,11 +200,8 @@ async fn relay_republishes_what_a_deleted_queue_missed_while_another_queue_was_b
             outbox.append(&mut db, &Event::new(shop.destination(), order(number)).unwrap()).await.unwrap();
         }
         db.commit().await.unwrap();
-        until("the broker confirms", TIMEOUT, || async {
-            let pending = outbox.backlog().await.unwrap().pending;
-            (pending == 0).then_some(()).ok_or(format!("{pending} pending"))
-        })
-        .await;
+        until_eq("the broker confirms", TIMEOUT, || async { outbox.backlog().await.unwrap().pending }, 0)
+            .await;
         shop.expect(0..orders.start).await;
         if !is_consumer_running {
             running = Some(shop.start().await);

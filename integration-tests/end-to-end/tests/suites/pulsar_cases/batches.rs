@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
-use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq};
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start, start_killable};
@@ -44,10 +44,7 @@ async fn crash(size: usize, compression: &str) -> TestResult {
     let member = start_killable(&setup, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.expect_one_effect_each(&all[..1], TIMEOUT).await;
     // Kill it while it handles the second message.
-    until("the second handler call starts", TIMEOUT, || async {
-        if first.count() == 2 { Ok(()) } else { Err(format!("{} calls", first.count())) }
-    })
-    .await;
+    until_eq("the second handler call starts", TIMEOUT, || async { first.count() }, 2).await;
     member.kill();
     setup.until_entries(1).await;
     let second = TestHandler::new(|_| Step::Apply);

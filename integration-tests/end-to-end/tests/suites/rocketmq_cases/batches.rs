@@ -10,7 +10,7 @@ use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::products::{self, Product};
 use aftercommit_end_to_end::test_consumer::{self, Killable, Tune, outcomes, shut_down};
 use aftercommit_end_to_end::unique_suffix;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{Consumer, DeadLetters, Handled, Running, handler_fn, lease_fn, metric};
@@ -199,10 +199,7 @@ async fn crash_after_the_first_commit_loses_no_identical_member() -> TestResult 
     until_true("the acknowledgement", TIMEOUT, || test_consumer::settlements(name, "confirmed") == 1).await;
     instance.kill();
     let open = "SELECT count(*) FROM pg_locks WHERE relation = 'inbox_messages'::regclass";
-    until("the end of its transaction", TIMEOUT, || async {
-        (batches.database.number(open).await == 0).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+    until_eq("the end of its transaction", TIMEOUT, || batches.database.number(open), 0).await;
     batches.loses_none(2).await
 }
 

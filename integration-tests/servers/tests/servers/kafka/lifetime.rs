@@ -1,8 +1,9 @@
 use std::time::{Duration, Instant};
 
 use test_servers::services::kafka::{Node, NodeOptions};
+use test_servers::until::until;
 
-use super::{TIMEOUT, client, start_operator, until};
+use super::{TIMEOUT, client, start_operator};
 use crate::lifetime::{ChildTest, check_drop, check_freeze, is_running};
 
 #[test]

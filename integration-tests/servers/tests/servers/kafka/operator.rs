@@ -1,7 +1,8 @@
 use test_servers::services::kafka::{Ends, Node, NodeOptions, Operator};
+use test_servers::until::until;
 
 use super::client::{offsets, python, send};
-use super::{start_operator, until};
+use super::start_operator;
 
 /// One test covers all operations, because a node takes seconds to start.
 #[test]

@@ -2,9 +2,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use test_servers::services::pulsar::{Node, NodeOptions, Operator, Start};
+use test_servers::until::until;
 
+use super::TIMEOUT;
 use super::client::Client;
-use super::{TIMEOUT, until};
 use crate::lifetime::{ChildTest, check_drop, check_freeze, is_running};
 
 #[test]

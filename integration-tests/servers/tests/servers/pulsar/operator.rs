@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 use test_servers::services::pulsar::{Backlog, Node, NodeOptions, Operator, Start};
+use test_servers::until::until;
 
 use super::client::Client;
-use super::until;
 
 /// One test covers all operations, because a node takes seconds to start.
 #[test]
