@@ -15,6 +15,7 @@ pub mod memory;
 pub mod message;
 #[cfg(feature = "model")]
 pub mod model;
+mod modules;
 pub mod proxy;
 #[cfg(feature = "pulsar")]
 pub mod pulsar;

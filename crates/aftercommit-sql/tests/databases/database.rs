@@ -32,20 +32,15 @@ macro_rules! on_each_database {
         }
     };
     ($($test:ident),+ $(,)?) => {
-        on_each_database!(@ postgres: $($test),+);
-        on_each_database!(@ mysql: $($test),+);
-        on_each_database!(@ mariadb: $($test),+);
-        on_each_database!(@ sqlite: $($test),+);
-    };
-    (@ $module:ident: $($test:ident),+) => {
-        mod $module {
-            $(#[tokio::test]
-            async fn $test() {
-                let database = $crate::database::Database::$module().await;
-                super::$test(&database).await;
-                database.remove().await;
-            })+
-        }
+        test_support::test_modules!(#[tokio::test] [$($test),+] in {
+            postgres: $crate::database::Database::postgres().await,
+            mysql: $crate::database::Database::mysql().await,
+            mariadb: $crate::database::Database::mariadb().await,
+            sqlite: $crate::database::Database::sqlite().await,
+        } |test, database| {
+            test(&database).await;
+            database.remove().await;
+        });
     };
 }
 

@@ -3,18 +3,14 @@
 /// Runs each of these tests on both servers.
 macro_rules! on_both_servers {
     ($($test:ident),+ $(,)?) => {
-        on_both_servers!(@ mysql: $($test),+);
-        on_both_servers!(@ mariadb: $($test),+);
-    };
-    (@ $module:ident: $($test:ident),+) => {
-        mod $module {
-            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $test() {
-                let sandbox = $crate::sandbox::mysql::Sandbox::new(&test_servers::services::$module::url().unwrap()).await.unwrap();
-                super::$test(&sandbox).await;
-                aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
-            })+
-        }
+        test_support::test_modules!(#[tokio::test(flavor = "multi_thread", worker_threads = 2)] [$($test),+] in {
+            mysql: test_servers::services::mysql::url().unwrap(),
+            mariadb: test_servers::services::mariadb::url().unwrap(),
+        } |test, url| {
+            let sandbox = $crate::sandbox::mysql::Sandbox::new(&url).await.unwrap();
+            test(&sandbox).await;
+            aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
+        });
     };
 }
 

@@ -214,34 +214,23 @@ async fn rebuild_refills_a_projection_without_its_events_or_is_refused(shop: &Sh
     instance.stop().await;
 }
 
-macro_rules! on_each_broker {
-    ($($test:ident),+) => {
-        on_each_broker!(@ sqlqueue SqlQueue false: $($test),+);
-        on_each_broker!(@ rabbitmq RabbitMq false: $($test),+);
-        on_each_broker!(@ kafka Kafka false: $($test),+);
-        on_each_broker!(@ pulsar Pulsar false: $($test),+);
-        on_each_broker!(@ pulsar_ordered Pulsar true: $($test),+);
-        on_each_broker!(@ rocketmq RocketMq false: $($test),+);
-        on_each_broker!(@ rocketmq_ordered RocketMq true: $($test),+);
-    };
-    (@ $module:ident $product:ident $is_ordered:literal: $($test:ident),+) => {
-        mod $module {
-            $(#[tokio::test(flavor = "multi_thread")]
-            async fn $test() {
-                let shop = super::Shop::new(super::Product::$product, $is_ordered).await;
-                super::$test(&shop).await;
-                shop.database.drop_schema().await;
-            })+
-        }
-    };
-}
-
-on_each_broker!(
+test_support::test_modules!(#[tokio::test(flavor = "multi_thread")] [
     renamed_consumer_runs_beside_its_original_and_repeats_nothing,
     new_consumer_says_whether_it_gets_the_history,
     start_at_new_messages_skips_only_what_precedes_the_first_start,
-    rebuild_refills_a_projection_without_its_events_or_is_refused
-);
+    rebuild_refills_a_projection_without_its_events_or_is_refused,
+] in {
+    sqlqueue: super::Shop::new(super::Product::SqlQueue, false).await,
+    rabbitmq: super::Shop::new(super::Product::RabbitMq, false).await,
+    kafka: super::Shop::new(super::Product::Kafka, false).await,
+    pulsar: super::Shop::new(super::Product::Pulsar, false).await,
+    pulsar_ordered: super::Shop::new(super::Product::Pulsar, true).await,
+    rocketmq: super::Shop::new(super::Product::RocketMq, false).await,
+    rocketmq_ordered: super::Shop::new(super::Product::RocketMq, true).await,
+} |test, shop| {
+    test(&shop).await;
+    shop.database.drop_schema().await;
+});
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rebuild_is_refused_for_a_lease_handler_and_a_topic_without_its_first_message() {

@@ -3,18 +3,12 @@
 /// Defines a module of tests for each broker.
 macro_rules! on_each_broker {
     ($($test:ident),+ $(,)?) => {
-        on_each_broker!(@ rabbitmq RabbitMq: $($test),+);
-        on_each_broker!(@ kafka Kafka: $($test),+);
-        on_each_broker!(@ pulsar Pulsar: $($test),+);
-        on_each_broker!(@ rocketmq RocketMq: $($test),+);
-    };
-    (@ $module:ident $product:ident: $($test:ident),+) => {
-        mod $module {
-            $(#[tokio::test(flavor = "multi_thread")]
-            async fn $test() {
-                super::$test(super::Product::$product).await;
-            })+
-        }
+        test_support::test_modules!(#[tokio::test(flavor = "multi_thread")] [$($test),+] in {
+            rabbitmq: super::Product::RabbitMq,
+            kafka: super::Product::Kafka,
+            pulsar: super::Product::Pulsar,
+            rocketmq: super::Product::RocketMq,
+        } |test, product| { test(product).await });
     };
 }
 
