@@ -24,12 +24,15 @@ pub(crate) fn under(prefix: &str, trials: Vec<Trial>) -> impl Iterator<Item = Tr
     trials.into_iter().map(move |trial| trial.under(prefix))
 }
 
-/// Defines `trials()` from a list of test functions.
+/// Defines `trials()` from a list of test functions. `name = call` names a call of a function that takes arguments.
 macro_rules! trials {
-    ($module:literal: $($name:ident),* $(,)?) => {
+    ($module:literal: $($name:ident $(= $call:expr)?),* $(,)?) => {
         pub(crate) fn trials() -> Vec<aftercommit_conformance::trial::Trial> {
             use $crate::support::{DEADLINE, trial};
-            vec![$(trial(concat!($module, "::", stringify!($name)), DEADLINE, $name)),*]
+            vec![$({
+                $(let $name = || $call;)?
+                trial(concat!($module, "::", stringify!($name)), DEADLINE, $name)
+            }),*]
         }
     };
 }

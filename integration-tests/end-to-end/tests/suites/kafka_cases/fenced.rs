@@ -15,8 +15,8 @@ use super::threads;
 use crate::support::TestResult;
 
 trials! { "fenced":
-    member_rejoins_after_the_fencing_instance_dies_range,
-    member_rejoins_after_the_fencing_instance_dies_cooperative,
+    member_rejoins_after_the_fencing_instance_dies_range = rejoins(Assignor::Range),
+    member_rejoins_after_the_fencing_instance_dies_cooperative = rejoins(Assignor::CooperativeSticky),
     fenced_source_can_be_closed,
 }
 
@@ -25,14 +25,6 @@ const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one"
 /// The fencing instance's session timeout. The fenced member waits for its own, which is longer.
 const RIVAL_SESSION: Duration = Duration::from_secs(6);
 const MEMBER_SESSION: Duration = Duration::from_secs(16);
-
-async fn member_rejoins_after_the_fencing_instance_dies_range() -> TestResult {
-    rejoins(Assignor::Range).await
-}
-
-async fn member_rejoins_after_the_fencing_instance_dies_cooperative() -> TestResult {
-    rejoins(Assignor::CooperativeSticky).await
-}
 
 async fn rejoins(assignor: Assignor) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(2).await?), database().await?);

@@ -16,18 +16,10 @@ use super::threads;
 use crate::support::TestResult;
 
 trials! { "members":
-    rebalances_under_load_redeliver_nothing_range,
-    rebalances_under_load_redeliver_nothing_cooperative,
+    rebalances_under_load_redeliver_nothing_range = rebalance_under_load(Assignor::Range),
+    rebalances_under_load_redeliver_nothing_cooperative = rebalance_under_load(Assignor::CooperativeSticky),
     restart_of_a_static_member_moves_no_partition,
     duplicate_instance_id_stops_the_first_member_with_the_reason,
-}
-
-async fn rebalances_under_load_redeliver_nothing_range() -> TestResult {
-    rebalance_under_load(Assignor::Range).await
-}
-
-async fn rebalances_under_load_redeliver_nothing_cooperative() -> TestResult {
-    rebalance_under_load(Assignor::CooperativeSticky).await
 }
 
 async fn rebalance_under_load(assignor: Assignor) -> TestResult {

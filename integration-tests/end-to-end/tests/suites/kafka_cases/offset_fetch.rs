@@ -12,26 +12,10 @@ use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
 trials! { "offset_fetch":
-    refused_offset_fetch_is_retried_range,
-    refused_offset_fetch_is_retried_cooperative,
-    offset_fetch_lost_during_a_rebalance_is_retried_range,
-    offset_fetch_lost_during_a_rebalance_is_retried_cooperative,
-}
-
-async fn refused_offset_fetch_is_retried_range() -> TestResult {
-    refused_fetch(Assignor::Range).await
-}
-
-async fn refused_offset_fetch_is_retried_cooperative() -> TestResult {
-    refused_fetch(Assignor::CooperativeSticky).await
-}
-
-async fn offset_fetch_lost_during_a_rebalance_is_retried_range() -> TestResult {
-    lost_fetch(Assignor::Range).await
-}
-
-async fn offset_fetch_lost_during_a_rebalance_is_retried_cooperative() -> TestResult {
-    lost_fetch(Assignor::CooperativeSticky).await
+    refused_offset_fetch_is_retried_range = refused_fetch(Assignor::Range),
+    refused_offset_fetch_is_retried_cooperative = refused_fetch(Assignor::CooperativeSticky),
+    offset_fetch_lost_during_a_rebalance_is_retried_range = lost_fetch(Assignor::Range),
+    offset_fetch_lost_during_a_rebalance_is_retried_cooperative = lost_fetch(Assignor::CooperativeSticky),
 }
 
 async fn refused_fetch(assignor: Assignor) -> TestResult {

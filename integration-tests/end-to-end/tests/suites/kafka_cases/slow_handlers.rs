@@ -14,8 +14,8 @@ use crate::support::TestResult;
 
 trials! { "slow_handlers":
     member_stays_while_its_handler_exceeds_the_poll_interval,
-    handler_runs_once_across_rebalances_range,
-    handler_runs_once_across_rebalances_cooperative,
+    handler_runs_once_across_rebalances_range = rebalance_during_handler(Assignor::Range),
+    handler_runs_once_across_rebalances_cooperative = rebalance_during_handler(Assignor::CooperativeSticky),
     settlement_after_a_revocation_is_not_committed,
     next_owner_sees_a_duplicate,
 }
@@ -77,14 +77,6 @@ async fn member_stays_while_its_handler_exceeds_the_poll_interval() -> TestResul
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 0);
     database.drop_schema().await;
     Ok(())
-}
-
-async fn handler_runs_once_across_rebalances_range() -> TestResult {
-    rebalance_during_handler(Assignor::Range).await
-}
-
-async fn handler_runs_once_across_rebalances_cooperative() -> TestResult {
-    rebalance_during_handler(Assignor::CooperativeSticky).await
 }
 
 async fn rebalance_during_handler(assignor: Assignor) -> TestResult {

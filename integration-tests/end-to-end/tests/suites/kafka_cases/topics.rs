@@ -13,8 +13,8 @@ use super::python_client;
 use crate::support::TestResult;
 
 trials! { "topics":
-    shorter_topic_recreated_between_runs_is_read_from_its_start,
-    longer_topic_recreated_between_runs_is_read_from_its_start,
+    shorter_topic_recreated_between_runs_is_read_from_its_start = recreated_between_runs(4),
+    longer_topic_recreated_between_runs_is_read_from_its_start = recreated_between_runs(30),
     topic_recreated_under_a_consumer_is_read_from_its_start,
     shorter_topic_recreated_unnoticed_is_read_from_its_start,
     longer_topic_recreated_unnoticed_is_read_from_its_start,
@@ -25,14 +25,6 @@ trials! { "topics":
     unresponsive_broker_at_startup_is_reported_as_unreachable,
     consumer_recovers_from_a_broker_unresponsive_past_its_session,
     consumer_recovers_from_a_broker_unavailable_past_its_session,
-}
-
-async fn shorter_topic_recreated_between_runs_is_read_from_its_start() -> TestResult {
-    recreated_between_runs(4).await
-}
-
-async fn longer_topic_recreated_between_runs_is_read_from_its_start() -> TestResult {
-    recreated_between_runs(30).await
 }
 
 pub(super) async fn recreate(setup: &Setup) -> TestResult {

@@ -12,25 +12,13 @@ use super::python_client::{self, message, named, send, send_batches, send_chunks
 use crate::support::TestResult;
 
 trials! { "batches":
-    crash_after_the_first_commit_of_10_loses_none_of_the_others,
-    crash_after_the_first_commit_of_100_loses_none_of_the_others,
-    crash_after_the_first_commit_of_1000_loses_none_of_the_others,
+    crash_after_the_first_commit_of_10_loses_none_of_the_others = crash(10, "ZLib"),
+    crash_after_the_first_commit_of_100_loses_none_of_the_others = crash(100, "LZ4"),
+    crash_after_the_first_commit_of_1000_loses_none_of_the_others = crash(1000, "ZSTD"),
     chunked_message_is_retried_and_applied_once,
 }
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
-
-async fn crash_after_the_first_commit_of_10_loses_none_of_the_others() -> TestResult {
-    crash(10, "ZLib").await
-}
-
-async fn crash_after_the_first_commit_of_100_loses_none_of_the_others() -> TestResult {
-    crash(100, "LZ4").await
-}
-
-async fn crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> TestResult {
-    crash(1000, "ZSTD").await
-}
 
 async fn crash(size: usize, compression: &str) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(None).await?), database().await?);

@@ -9,26 +9,10 @@ use super::python_client::{self, body, property, read};
 use crate::support::TestResult;
 
 trials! { "failing":
-    message_is_retried_and_dead_lettered_on_shared,
-    message_is_retried_and_dead_lettered_on_key_shared,
-    message_is_retried_and_dead_lettered_on_failover,
-    message_is_retried_and_dead_lettered_on_exclusive,
-}
-
-async fn message_is_retried_and_dead_lettered_on_shared() -> TestResult {
-    is_dead_lettered(SubscriptionType::Shared).await
-}
-
-async fn message_is_retried_and_dead_lettered_on_key_shared() -> TestResult {
-    is_dead_lettered(SubscriptionType::KeyShared).await
-}
-
-async fn message_is_retried_and_dead_lettered_on_failover() -> TestResult {
-    is_dead_lettered(SubscriptionType::Failover).await
-}
-
-async fn message_is_retried_and_dead_lettered_on_exclusive() -> TestResult {
-    is_dead_lettered(SubscriptionType::Exclusive).await
+    message_is_retried_and_dead_lettered_on_shared = is_dead_lettered(SubscriptionType::Shared),
+    message_is_retried_and_dead_lettered_on_key_shared = is_dead_lettered(SubscriptionType::KeyShared),
+    message_is_retried_and_dead_lettered_on_failover = is_dead_lettered(SubscriptionType::Failover),
+    message_is_retried_and_dead_lettered_on_exclusive = is_dead_lettered(SubscriptionType::Exclusive),
 }
 
 async fn is_dead_lettered(kind: SubscriptionType) -> TestResult {
