@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::management;
 use crate::support::{
-    Queue, ack, assert_no_delivery, broker, plain_config, recv_many, recv_one, send, text, unique,
+    Queue, ack, assert_no_delivery, broker, plain_config, send, take, take_one, text, unique,
 };
 
 fn texts(deliveries: &[Delivery]) -> Vec<String> {
@@ -46,7 +46,7 @@ async fn limited(prefetch: u16) -> Queue {
 async fn drain(queue: &Queue, count: usize) -> Vec<usize> {
     let (mut source, mut handled) = (queue.source().await, Vec::new());
     for _ in 0..count {
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         handled.push(text(&delivery).parse().unwrap());
         ack(delivery).await.unwrap();
     }
@@ -57,7 +57,7 @@ async fn drain(queue: &Queue, count: usize) -> Vec<usize> {
 async fn restart(queue: &Queue, times: usize, window: usize) {
     for _ in 0..times {
         let mut source = queue.source().await;
-        recv_many(&mut source, window).await;
+        take(&mut source, window).await;
         source.close().await.unwrap();
     }
 }
@@ -70,7 +70,7 @@ async fn crash_loop_loses_nothing() {
     queue.publish(0..70).await;
     for _ in 0..10 {
         // Dropped without a close.
-        recv_many(&mut queue.source().await, 20).await;
+        take(&mut queue.source().await, 20).await;
     }
     let mut handled = drain(&queue, 70).await;
     handled.sort_unstable();
@@ -92,7 +92,7 @@ async fn messages_of_a_queue_declared_without_a_limit_are_never_copied() {
     let queue = Queue::with(plain_config(), "unlimited", Some(5)).await;
     queue.publish(0..10).await;
     restart(&queue, 22, 5).await;
-    let first = recv_one(&mut queue.source().await).await;
+    let first = take_one(&mut queue.source().await).await;
     assert_eq!((text(&first).as_str(), delivery_count(&first)), ("0", 22));
 }
 
@@ -107,14 +107,14 @@ async fn forty_takeovers_under_the_default_limit_copy_and_reorder_nothing() {
     queue.publish(0..70).await;
     let mut active = queue.source().await;
     for round in 0..40 {
-        let mut window = recv_many(&mut active, 16).await;
+        let mut window = take(&mut active, 16).await;
         let standby = queue.source().await;
         assert_eq!(texts(&window), numbers(round + 16)[round..]);
         // A copy would start at zero.
         assert_eq!(usize::try_from(delivery_count(&window[0])).unwrap(), round.min(16));
         ack(window.remove(0)).await.unwrap();
         // The next delivery proves that the queue has applied the acknowledgement.
-        drop(recv_one(&mut active).await);
+        drop(take_one(&mut active).await);
         let stopped = std::mem::replace(&mut active, standby);
         if round % 2 == 0 {
             stopped.close().await.unwrap();
@@ -131,7 +131,7 @@ async fn restarts_lose_and_repeat_nothing_while_messages_arrive() {
         for count in [0, 3, 0, 0, 1, 2, 0, 4, 1, 0, 0, 0, 3, 2, 284] {
             let mut source = queue.source().await;
             for _ in 0..count {
-                let delivery = recv_one(&mut source).await;
+                let delivery = take_one(&mut source).await;
                 handled.push(text(&delivery).parse::<usize>().unwrap());
                 ack(delivery).await.unwrap();
             }
@@ -183,7 +183,7 @@ async fn copy_equals_its_original_and_reaches_no_other_queue() {
     let mut original = None;
     for start in 0..5 {
         let mut source = queue.source().await;
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(
             (delivery_count(&delivery), delivery.redelivered == Redelivered::Yes),
             (start % 2, start > 0)
@@ -204,7 +204,7 @@ async fn dead_letters_are_copied_only_near_a_known_limit() {
     let reader = broker(plain_config().assume_delivery_limit(4)).await;
     for expected in [0, 1, 2, 0, 1, 2] {
         let mut source = reader.dead_letters(&queue.subscription).await.unwrap();
-        assert_eq!(delivery_count(&recv_one(&mut source).await), expected);
+        assert_eq!(delivery_count(&take_one(&mut source).await), expected);
         source.close().await.unwrap();
     }
 }
@@ -218,8 +218,8 @@ async fn two_consumers_receive_each_republished_message_once() {
     let mut handled = Vec::new();
     while handled.len() < 100 {
         let delivery = tokio::select! {
-            delivery = recv_one(&mut first) => delivery,
-            delivery = recv_one(&mut second) => delivery,
+            delivery = take_one(&mut first) => delivery,
+            delivery = take_one(&mut second) => delivery,
         };
         handled.push(text(&delivery).parse::<usize>().unwrap());
         ack(delivery).await.unwrap();
@@ -236,12 +236,12 @@ async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
         let queue = dead_letters(limit, count).await;
         for round in 0..3 {
             let mut source = read(&queue).await;
-            assert_eq!(texts(&recv_many(&mut source, 4).await), numbers(4), "round {round}");
+            assert_eq!(texts(&take(&mut source, 4).await), numbers(4), "round {round}");
             source.close().await.unwrap();
         }
         let mut source = read(&queue).await;
         for expected in numbers(count) {
-            let delivery = recv_many(&mut source, 1).await.remove(0);
+            let delivery = take(&mut source, 1).await.remove(0);
             assert_eq!(text(&delivery), expected);
             ack(delivery).await.unwrap();
         }
@@ -253,14 +253,14 @@ async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
 async fn dead_letter_backlog_is_drained_only_after_the_last_delivery() {
     let queue = dead_letters(5, 12).await;
     let mut source = read(&queue).await;
-    let window = recv_many(&mut source, 10).await;
+    let window = take(&mut source, 10).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two exceed the prefetch");
     for delivery in window {
         ack(delivery).await.unwrap();
     }
-    recv_many(&mut source, 1).await;
+    take(&mut source, 1).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "one is in transit or buffered");
-    recv_many(&mut source, 1).await;
+    take(&mut source, 1).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained);
 }
 

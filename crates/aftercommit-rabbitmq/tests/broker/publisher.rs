@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, config, plain_config, recv_one, send, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, plain_config, send, take_one, text};
 
 #[tokio::test]
 async fn concurrent_routable_and_unroutable_publishes_get_their_own_results() {
@@ -33,7 +33,7 @@ async fn concurrent_routable_and_unroutable_publishes_get_their_own_results() {
     let mut source = queue.source().await;
     let mut bodies = HashSet::new();
     while bodies.len() < 500 {
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         bodies.insert(text(&delivery));
         ack(delivery).await.unwrap();
     }
@@ -108,7 +108,7 @@ async fn deleted_exchange_leaves_in_flight_publishes_unknown_then_is_refused() {
     let mut source = queue.source().await;
     let mut bodies = Vec::new();
     while bodies.last().is_none_or(|body| body != "last") {
-        bodies.push(text(&recv_one(&mut source).await));
+        bodies.push(text(&take_one(&mut source).await));
     }
     assert!(bodies.len() > confirmed, "{confirmed} confirmed, received {bodies:?}");
 }
@@ -147,7 +147,7 @@ async fn full_queue_stores_exactly_the_confirmed_messages() {
         let mut source = queue.source().await;
         let mut stored = HashSet::new();
         while stored.len() < accepted.len() {
-            let delivery = recv_one(&mut source).await;
+            let delivery = take_one(&mut source).await;
             assert!(stored.insert(text(&delivery)), "{kind}: duplicate delivery");
             ack(delivery).await.unwrap();
         }
@@ -193,7 +193,7 @@ async fn ordered_batch_requires_a_quorum_queue_without_a_length_limit() {
             assert_eq!(results.into_iter().flatten().filter(Result::is_ok).count(), count, "{arguments}");
             let mut source = queue.source().await;
             for number in 0..count {
-                assert_eq!(text(&recv_one(&mut source).await), number.to_string());
+                assert_eq!(text(&take_one(&mut source).await), number.to_string());
             }
             assert_no_delivery(&mut source).await;
         }

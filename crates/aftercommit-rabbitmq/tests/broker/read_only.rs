@@ -6,7 +6,7 @@ use serde_json::json;
 use url::Url;
 
 use crate::management;
-use crate::support::{Queue, ack, broker, config, plain_config, recv_one, text, unique};
+use crate::support::{Queue, ack, broker, config, plain_config, take_one, text, unique};
 
 /// A user who may only read one queue. Deleted on drop.
 struct Reader(String);
@@ -52,7 +52,7 @@ async fn read_permission_on_the_source_is_sufficient() {
         queue.publish(["m"]).await;
         broker.lag(subscription).await.unwrap();
         let mut source = broker.source(subscription).await.unwrap();
-        ack(recv_one(&mut source).await).await.unwrap();
+        ack(take_one(&mut source).await).await.unwrap();
         source.close().await.unwrap();
     }
     let unbound = subscription.clone().with_binding(&exchange, "b");
@@ -79,7 +79,7 @@ async fn message_near_the_delivery_limit_is_marked_before_it_is_copied() {
     queue.publish(["kept"]).await;
     for is_marked in [false, false, true, true].repeat(2) {
         let mut source = queue.source().await;
-        assert_eq!(recv_one(&mut source).await.context::<NearDeliveryLimit>().is_some(), is_marked);
+        assert_eq!(take_one(&mut source).await.context::<NearDeliveryLimit>().is_some(), is_marked);
         source.close().await.unwrap();
     }
 }
@@ -103,7 +103,7 @@ async fn dead_lettering_source_keeps_its_arguments_and_needs_its_target() {
     let mut source = queue.broker.source(&in_database).await.unwrap();
     management::delete_queue(&format!("{}.tester.retry.30s", at_broker.source));
     assert_eq!(refusals(queue.broker.check(&in_database).await.unwrap()), []);
-    assert_eq!(text(&recv_one(&mut source).await), "kept");
+    assert_eq!(text(&take_one(&mut source).await), "kept");
     management::delete_queue(&dead);
     let refused = refusals(queue.broker.check(&in_database).await.unwrap());
     assert!(matches!(&refused[..], [only] if only.what.contains("dropped after 50")), "{refused:?}");

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::task::block_in_place;
 
 use crate::management;
-use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, recv_one, send, unique};
+use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, send, take_one, unique};
 
 /// A management API that shows five replicas for every queue, in place of a five-node cluster.
 async fn five_replicas() -> String {
@@ -98,7 +98,7 @@ async fn idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     }
     let survivor = broker(plain).await;
     let mut source = survivor.source(&backlog).await.unwrap();
-    let unacked = recv_one(&mut source).await;
+    let unacked = take_one(&mut source).await;
     sources.push(source);
     let signals: Vec<_> = sources.iter().map(|source| source.health()).collect();
     until_all(&signals, true, TIMEOUT).await;

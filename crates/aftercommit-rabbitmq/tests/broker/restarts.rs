@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::Message;
 
-use crate::support::{Queue, ack, config, recv_many, send, text};
+use crate::support::{Queue, ack, config, send, take, text};
 
 /// Acknowledges `count` messages at once, just before the close, and returns their numbers.
 async fn run(queue: &Queue, count: usize) -> Vec<usize> {
     let mut source = queue.source().await;
     let mut numbers = Vec::new();
-    for delivery in recv_many(&mut source, count).await {
+    for delivery in take(&mut source, count).await {
         numbers.push(text(&delivery).parse().unwrap());
         ack(delivery).await.unwrap();
     }

@@ -4,7 +4,7 @@ use aftercommit_core::{Delay, Redelivered, Redelivery, SettleError, Settled, Sub
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 
-use crate::support::{Queue, ack, assert_no_delivery, config, recv_many, recv_one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, take, take_one, text};
 
 #[tokio::test]
 async fn acknowledged_messages_are_not_redelivered() {
@@ -12,7 +12,7 @@ async fn acknowledged_messages_are_not_redelivered() {
         queue.publish(1..=5).await;
         let mut source = queue.source().await;
         assert!(source.health().is_up());
-        for (delivery, body) in recv_many(&mut source, 5).await.into_iter().zip(1..) {
+        for (delivery, body) in take(&mut source, 5).await.into_iter().zip(1..) {
             assert_eq!((text(&delivery), delivery.redelivered), (body.to_string(), Redelivered::No));
             assert_eq!(ack(delivery).await.unwrap(), Settled::Sent);
         }
@@ -26,14 +26,14 @@ async fn acknowledging_affects_only_that_delivery() {
     let queue = Queue::new("neighbours").await;
     queue.publish(1..=5).await;
     let mut source = queue.source().await;
-    let mut deliveries = recv_many(&mut source, 5).await;
+    let mut deliveries = take(&mut source, 5).await;
     for index in [4, 2, 0] {
         ack(deliveries.remove(index)).await.unwrap();
     }
     source.close().await.unwrap();
     assert!(deliveries.iter().all(aftercommit_core::Delivery::is_lost));
     let mut source = queue.source().await;
-    let redelivered = recv_many(&mut source, 2).await;
+    let redelivered = take(&mut source, 2).await;
     assert_eq!(redelivered.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
     assert!(redelivered.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
     assert_no_delivery(&mut source).await;
@@ -44,14 +44,14 @@ async fn concurrent_acknowledgements_leave_the_deliveries_between_them() {
     for queue in [Queue::new("groups").await, Queue::classic("groups").await] {
         queue.publish(1..=10).await;
         let mut source = queue.source().await;
-        let mut deliveries = Vec::from_iter(recv_many(&mut source, 10).await.into_iter().map(Some));
+        let mut deliveries = Vec::from_iter(take(&mut source, 10).await.into_iter().map(Some));
         // The second group completes a run whose last tag the broker no longer knows.
         for group in [&[3, 4][..], &[2, 1], &[9, 5, 6, 8]] {
             try_join_all(group.iter().map(|tag| ack(deliveries[tag - 1].take().unwrap()))).await.unwrap();
         }
         source.close().await.unwrap();
         let mut source = queue.source().await;
-        assert_eq!(Vec::from_iter(recv_many(&mut source, 2).await.iter().map(text)), ["7", "10"]);
+        assert_eq!(Vec::from_iter(take(&mut source, 2).await.iter().map(text)), ["7", "10"]);
         assert_no_delivery(&mut source).await;
     }
 }
@@ -61,7 +61,7 @@ async fn ackers_of_a_closed_source_are_lost() {
     let queue = Queue::new("closed").await;
     queue.publish(1..=2).await;
     let mut source = queue.source().await;
-    let mut deliveries = recv_many(&mut source, 2).await;
+    let mut deliveries = take(&mut source, 2).await;
     let health = source.health();
     source.close().await.unwrap();
     assert!(!health.is_up());
@@ -69,7 +69,7 @@ async fn ackers_of_a_closed_source_are_lost() {
     assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
     let error = deliveries.remove(0).release(Redelivery::Now).await.unwrap_err();
     assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    assert_eq!(recv_many(&mut queue.source().await, 2).await.len(), 2);
+    assert_eq!(take(&mut queue.source().await, 2).await.len(), 2);
 }
 
 #[tokio::test]
@@ -77,9 +77,9 @@ async fn dropping_a_source_redelivers_its_unsettled_messages() {
     let queue = Queue::new("dropped").await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
-    drop(recv_one(&mut source).await);
+    drop(take_one(&mut source).await);
     drop(source);
-    let delivery = recv_one(&mut queue.source().await).await;
+    let delivery = take_one(&mut queue.source().await).await;
     assert_eq!(delivery.redelivered, Redelivered::Yes);
 }
 
@@ -88,7 +88,7 @@ async fn immediate_release_redelivers_at_once_outside_the_delivery_limit() {
     let queue = Queue::with(config().with_delivery_limit(2), "now", None).await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
-    let mut delivery = recv_one(&mut source).await;
+    let mut delivery = take_one(&mut source).await;
     assert_eq!(delivery.redelivered, Redelivered::No);
     for round in 0..10 {
         assert_eq!(delivery.release(Redelivery::Now).await.unwrap(), Settled::Staged);
@@ -108,14 +108,14 @@ async fn delayed_release_waits_without_blocking_other_messages() {
     queue.publish(1..=2).await;
     let mut source = queue.source().await;
     let delay = Duration::from_secs(5);
-    let mut both = recv_many(&mut source, 2).await;
+    let mut both = take(&mut source, 2).await;
     let started = Instant::now();
     both.remove(0).release(Redelivery::After(delay)).await.unwrap();
     // Held in the client like the first, so that only the delay decides their order.
     both.remove(0).release(Redelivery::Now).await.unwrap();
-    let second = recv_one(&mut source).await;
+    let second = take_one(&mut source).await;
     assert_eq!(text(&second), "2");
-    let first = recv_one(&mut source).await;
+    let first = take_one(&mut source).await;
     assert_eq!(text(&first), "1");
     assert!(started.elapsed() >= delay);
 }
@@ -128,7 +128,7 @@ async fn delay_above_the_longest_hold_is_refused() {
     let mut source = queue.source().await;
     assert_eq!(source.capabilities().delay, Delay::Held { longest });
     let late = Redelivery::After(longest + Duration::from_millis(1));
-    let error = recv_one(&mut source).await.release(late).await.unwrap_err();
+    let error = take_one(&mut source).await.release(late).await.unwrap_err();
     assert!(matches!(error, SettleError::Unsupported { .. }), "{error:?}");
 }
 
@@ -142,12 +142,12 @@ async fn prefetch_bounds_unsettled_and_released_deliveries() {
         queue.publish(1..=10).await;
         let mut source = queue.source().await;
         assert_eq!(source.capabilities().prefetch, 3);
-        let mut unsettled = recv_many(&mut source, 3).await;
+        let mut unsettled = take(&mut source, 3).await;
         assert_no_delivery(&mut source).await;
         unsettled.remove(0).release(Redelivery::After(Duration::from_secs(60))).await.unwrap();
         assert_no_delivery(&mut source).await;
         ack(unsettled.remove(0)).await.unwrap();
-        assert_eq!(text(&recv_one(&mut source).await), "4");
+        assert_eq!(text(&take_one(&mut source).await), "4");
         assert_no_delivery(&mut source).await;
     }
 }

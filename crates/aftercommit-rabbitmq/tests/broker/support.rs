@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::HEADER_PREFIX;
-use aftercommit_core::{
-    Broker, Delivery, Destination, HeaderValue, Headers, Message, Outgoing, PublishError, Publisher, Receipt,
-    Source, Subscription,
-};
+use aftercommit_core::{Broker, Delivery, Destination, HeaderValue, Headers, Message, Source, Subscription};
 use aftercommit_rabbitmq::{Config, QueueType};
-pub(crate) use test_support::broker::ack;
+pub(crate) use test_support::broker::{ack, send, take, take_one};
 use tokio::time::timeout;
 
 use crate::management;
@@ -114,29 +111,6 @@ impl Drop for Queue {
         let exchanges = subscription.bindings.iter().map(|bound| format!("exchanges/%2f/{}", bound.from));
         management::delete_all(queues.chain(exchanges).collect());
     }
-}
-
-pub(crate) async fn send(
-    publisher: &dyn Publisher,
-    to: Destination,
-    message: Message,
-) -> Result<Receipt, PublishError> {
-    publisher.publish(Outgoing::new(to, message)).await
-}
-
-pub(crate) async fn recv_one(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
-    batch.into_iter().next().unwrap()
-}
-
-pub(crate) async fn recv_many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
-    let mut deliveries = Vec::new();
-    while deliveries.len() < count {
-        let remaining = count - deliveries.len();
-        let batch = timeout(TIMEOUT, source.recv(remaining)).await.expect("too few deliveries").unwrap();
-        deliveries.extend(batch);
-    }
-    deliveries
 }
 
 pub(crate) async fn assert_no_delivery(source: &mut Box<dyn Source>) {

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::management::{self, Policy};
 use crate::raw::{RawMessage, RawPublisher, entry, long};
 use crate::support::{
-    Queue, TIMEOUT, ack, assert_no_delivery, broker, config, full_message, preserved_fields, recv_one, send,
+    Queue, TIMEOUT, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send, take_one,
     text, unique,
 };
 
@@ -65,15 +65,15 @@ async fn retry_returns_intact_after_its_delay_to_its_own_consumer_only() {
         let to = Destination::new(&exchange).with_routing_key("order");
         send(&*publisher, to, full_message()).await.unwrap();
         let (mut source, mut others) = (queue.source().await, other.source().await);
-        ack(recv_one(&mut others).await).await.unwrap();
+        ack(take_one(&mut others).await).await.unwrap();
 
-        let mut delivery = recv_one(&mut source).await;
+        let mut delivery = take_one(&mut source).await;
         let first = preserved_fields(&delivery);
         for delay in [SHORT, LONGER] {
             let started = Instant::now();
             publisher.publish(retry_of(&queue, &delivery.message, delay)).await.unwrap();
             ack(delivery).await.unwrap();
-            delivery = recv_one(&mut source).await;
+            delivery = take_one(&mut source).await;
             // The broker's clock has whole milliseconds, and Erlang lets it run up to 1 % faster to catch up with the system's.
             let passed = started.elapsed() + delay / 100 + Duration::from_millis(2);
             assert!(passed >= delay, "{:?}", started.elapsed());
@@ -95,7 +95,7 @@ async fn copy_with_zero_delay_bypasses_the_tiers() {
     let queue = queue("at.once", &[LONG]).await;
     let publisher = queue.broker.publisher().await.unwrap();
     publisher.publish(retry_of(&queue, &full_message(), Duration::ZERO)).await.unwrap();
-    let delivery = recv_one(&mut queue.source().await).await;
+    let delivery = take_one(&mut queue.source().await).await;
     assert!(delivery.message.commands.is_empty(), "{:?}", delivery.message.commands);
 }
 
@@ -107,7 +107,7 @@ async fn long_delay_does_not_block_a_shorter_one() {
         publisher.publish(retry_of(&queue, &Message::new(body), delay)).await.unwrap();
     }
     let mut source = queue.source().await;
-    assert_eq!(text(&recv_one(&mut source).await), "short");
+    assert_eq!(text(&take_one(&mut source).await), "short");
     assert_no_delivery(&mut source).await;
 }
 
@@ -122,7 +122,7 @@ async fn missing_tier_is_unroutable_until_declared() {
     assert!(error.to_string().contains(&outgoing.destination.routing_key), "{error}");
     queue.broker.declare(&queue.subscription).await.unwrap();
     publisher.publish(outgoing).await.unwrap();
-    assert_eq!(text(&recv_one(&mut queue.source().await).await), "waits");
+    assert_eq!(text(&take_one(&mut queue.source().await).await), "waits");
 }
 
 #[tokio::test]
@@ -191,11 +191,11 @@ async fn headers_that_outgrow_a_frame_in_a_tier_arrive_intact() {
     let mut big = Message::new("big");
     big.headers.set("stacktrace", trace.as_str());
     publisher.publish(queue.broker.retry_copy(&queue.subscription, big, SHORT).unwrap()).await.unwrap();
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert!(delivery.message.headers.get("stacktrace").and_then(HeaderValue::as_str) == Some(&trace));
     assert!(delivery.message.commands.get("x-death").is_some());
     queue.publish(["next"]).await;
-    assert_eq!(text(&recv_one(&mut source).await), "next");
+    assert_eq!(text(&take_one(&mut source).await), "next");
     ack(delivery).await.unwrap();
 }
 
@@ -209,17 +209,17 @@ async fn headers_that_fill_a_frame_are_retried_and_dead_lettered_intact() {
     let routing_key = queue.subscription.source.clone().into_bytes();
     let raw = RawMessage { routing_key, headers, body: b"big".to_vec(), ..RawMessage::default() };
     RawPublisher::connect().publish("", &raw).unwrap();
-    let first = recv_one(&mut source).await;
+    let first = take_one(&mut source).await;
     assert!(first.message.headers.get("trace").and_then(HeaderValue::as_str) == Some(&trace));
 
     publisher.publish(retry_of(&queue, &first.message, SHORT)).await.unwrap();
-    let retried = recv_one(&mut source).await;
+    let retried = take_one(&mut source).await;
     let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
     publisher
         .publish(diagnostics.park(&retried.message, queue.broker.dead_letter(&queue.subscription)))
         .await
         .unwrap();
-    let dead_letter = recv_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
+    let dead_letter = take_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
     for copy in [&retried, &dead_letter] {
         assert!(copy.message.headers.get("trace") == first.message.headers.get("trace"));
         assert_eq!(text(copy), "big");
@@ -236,5 +236,5 @@ async fn body_falsely_marked_as_packed_arrives_unchanged() {
     let mut message = Message::new("no table");
     message.headers.set("aftercommit-headers-in-body", HeaderValue::Bool(true));
     send(&*queue.broker.publisher().await.unwrap(), queue.destination(), message).await.unwrap();
-    assert_eq!(text(&recv_one(&mut queue.source().await).await), "no table");
+    assert_eq!(text(&take_one(&mut queue.source().await).await), "no table");
 }

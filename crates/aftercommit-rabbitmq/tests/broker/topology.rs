@@ -8,7 +8,7 @@ use serde_json::json;
 use test_support::until::until;
 
 use crate::support::{
-    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, recv_one, send, text,
+    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send, take_one, text,
     unique,
 };
 use crate::{management, support};
@@ -54,13 +54,13 @@ async fn declared_topology_passes_the_check_and_routes_messages() {
         send(&*publisher, to, Message::new("routed")).await.unwrap();
         send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
         let mut source = broker.source(&subscription).await.unwrap();
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(delivery.message.origin.destination, exchange);
         assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("order.created"));
         assert_eq!(text(&delivery), "routed");
         ack(delivery).await.unwrap();
         let mut dead = broker.dead_letters(&subscription).await.unwrap();
-        assert_eq!(text(&recv_one(&mut dead).await), "dead");
+        assert_eq!(text(&take_one(&mut dead).await), "dead");
     }
 }
 
@@ -291,7 +291,7 @@ async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     let (publisher, sent) = (queue.broker.publisher().await.unwrap(), full_message());
     send(&*publisher, queue.destination(), sent.clone()).await.unwrap();
     let mut source = queue.source().await;
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let original = preserved_fields(&delivery);
     let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
     let copy = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
@@ -299,7 +299,7 @@ async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     ack(delivery).await.unwrap();
     assert_no_delivery(&mut source).await;
 
-    let dead_letter = recv_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
+    let dead_letter = take_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
     assert_eq!(preserved_fields(&dead_letter), original);
     let Message { id, key, body, native, headers, .. } = &*dead_letter.message;
     assert_eq!((id, key, body), (&sent.id, &sent.key, &sent.body));

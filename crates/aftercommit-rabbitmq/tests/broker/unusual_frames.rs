@@ -4,7 +4,7 @@ use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
-use crate::support::{Queue, ack, assert_no_delivery, recv_one, text};
+use crate::support::{Queue, ack, assert_no_delivery, take_one, text};
 
 fn nested(depth: usize) -> Vec<u8> {
     let mut value = entry(b"leaf", b'I', &7_u32.to_be_bytes());
@@ -57,7 +57,7 @@ async fn unusual_frames_are_delivered_without_losing_the_subscription() {
         .unwrap();
         let mut deliveries = Vec::new();
         for _ in 0..=count {
-            let delivery = recv_one(&mut source).await;
+            let delivery = take_one(&mut source).await;
             assert_eq!(delivery.redelivered, Redelivered::No, "the subscription was lost at {delivery:?}");
             deliveries.push(delivery);
         }
@@ -93,7 +93,7 @@ async fn message_with_a_non_utf8_routing_key_is_delivered() {
     })
     .await
     .unwrap();
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("a.?"));
     ack(delivery).await.unwrap();
 }

@@ -11,7 +11,7 @@ use test_servers::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
 use test_support::broker::until_up;
 
 use crate::support::{
-    TIMEOUT, body, consume, declared, mqadmin, node, publish, recv_one, send, shared_url, until,
+    TIMEOUT, body, consume, declared, mqadmin, node, publish, send, shared_url, take_one, until,
 };
 
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ async fn consuming_and_publishing_continue_on_the_next_endpoint() {
         (broker.source(&subscription).await.unwrap(), broker.publisher().await.unwrap());
     let outgoing = |text| Outgoing::new(Destination::new(&subscription.source), Message::new(text));
     publisher.publish(outgoing("before")).await.unwrap();
-    let in_flight = recv_one(&mut source).await;
+    let in_flight = take_one(&mut source).await;
     assert_eq!(second.counts().connections, 0);
 
     drop(first);

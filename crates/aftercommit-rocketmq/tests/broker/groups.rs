@@ -6,8 +6,8 @@ use test_servers::services::rocketmq::NodeOptions;
 use test_support::broker::until_up;
 
 use crate::support::{
-    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url,
-    subscription, until,
+    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, send, shared_url, subscription,
+    take_one, until,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +56,7 @@ async fn orderly_group_with_unread_redeliveries_is_refused_until_fixed() {
     let (topic, group) = (&subscription.source, format!("{}--billing", subscription.source));
     send(&*broker, &subscription, Message::new("released")).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    drop(recv_one(&mut source).await);
+    drop(take_one(&mut source).await);
     source.close().await.unwrap();
     let health_source = broker.source(&subscription).await.unwrap();
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {group} -o true -r 1000"));

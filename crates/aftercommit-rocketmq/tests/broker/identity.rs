@@ -7,7 +7,7 @@ use aftercommit_core::{Message, envelope};
 use test_servers::services::rocketmq::NodeOptions;
 use test_support::rocketmq::classic::{Record, send_batch};
 
-use crate::support::{body, consume, declared, node, publish, recv_one, send, shared_url};
+use crate::support::{body, consume, declared, node, publish, send, shared_url, take_one};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_members_keep_their_distinct_ids_when_redelivered() {
@@ -22,7 +22,7 @@ async fn batch_members_keep_their_distinct_ids_when_redelivered() {
     for ids in &mut rounds {
         let mut source = broker.source(&subscription).await.unwrap();
         for _ in 0..10 {
-            let Message { id, origin, .. } = Message::clone(&recv_one(&mut source).await.message);
+            let Message { id, origin, .. } = Message::clone(&take_one(&mut source).await.message);
             assert_eq!(id, origin.position.map(Into::into));
             assert!(ids.insert(id.unwrap()), "{ids:?}");
         }

@@ -8,7 +8,7 @@ use test_support::broker::until_up;
 use test_support::losses::HeldRecorder;
 
 use crate::support::{
-    TIMEOUT, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url, until,
+    TIMEOUT, connect, consume, declared, findings, mqadmin, node, send, shared_url, take_one, until,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,7 +21,7 @@ async fn message_survives_more_restarts_than_the_delivery_limit_unchanged() {
     let mut seen = Vec::new();
     for _ in 0..5 {
         let mut source = broker.source(&subscription).await.unwrap();
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(delivery.redelivered == Redelivered::Yes, !seen.is_empty());
         let Message { id, key, headers, native, origin, .. } = Message::clone(&delivery.message);
         seen.push((id, key, headers, native, origin));
@@ -37,7 +37,7 @@ async fn message_removed_by_the_delivery_limit_is_reported() {
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -r 0", subscription.source));
     send(&*broker, &subscription, Message::new("x")).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    drop(recv_one(&mut source).await);
+    drop(take_one(&mut source).await);
     source.close().await.unwrap();
 
     let mut source = broker.source(&subscription).await.unwrap();
@@ -46,7 +46,7 @@ async fn message_removed_by_the_delivery_limit_is_reported() {
         until("the finding", TIMEOUT, async || findings(&*broker, &subscription).await.contains(&expected));
     tokio::select! {
         () = reported => {}
-        delivery = recv_one(&mut source) => panic!("the limit was not applied: {delivery:?}"),
+        delivery = take_one(&mut source) => panic!("the limit was not applied: {delivery:?}"),
     }
     let is_named = |reason: Option<String>| reason.is_some_and(|reason| reason.contains("%DLQ%"));
     until("the health reason", TIMEOUT, async || is_named(source.health().reason())).await;

@@ -4,7 +4,7 @@ use aftercommit_core::{Message, Settled};
 use serde_json::json;
 use test_servers::services::rocketmq::NodeOptions;
 
-use crate::support::{ack, body, declared, node, recv_many, recv_one, send, shared_url};
+use crate::support::{ack, body, declared, node, recv_many, send, shared_url, take_one};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Held {
@@ -54,7 +54,7 @@ async fn assert_not_redelivered(url: &str, held: Held) {
     };
     tokio::select! {
         () = holding => {}
-        delivery = recv_one(&mut observer) => panic!("{held:?}: message {} was redelivered", body(&delivery.message)),
+        delivery = take_one(&mut observer) => panic!("{held:?}: message {} was redelivered", body(&delivery.message)),
     }
 }
 
@@ -64,6 +64,6 @@ async fn until_redelivered(url: &str, times: usize) {
     send(&*broker, &subscription, Message::new("x")).await;
     let mut source = broker.source(&subscription).await.unwrap();
     for _ in 0..=times {
-        drop(recv_one(&mut source).await);
+        drop(take_one(&mut source).await);
     }
 }

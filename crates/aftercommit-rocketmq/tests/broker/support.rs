@@ -7,9 +7,9 @@ use aftercommit_core::{
 };
 use aftercommit_rocketmq::Config;
 use test_servers::services::rocketmq::{self, Node, NodeOptions};
+pub(crate) use test_support::broker::take_one;
 pub(crate) use test_support::until::{TIMEOUT, until};
 use tokio::task::block_in_place;
-use tokio::time::timeout;
 
 /// The shared server's URL, with more query keys.
 pub(crate) fn shared_url(query: &str) -> String {
@@ -56,14 +56,10 @@ pub(crate) async fn send(broker: &dyn Broker, to: &Subscription, message: Messag
     publish(broker, Destination::new(&to.source), message).await.unwrap();
 }
 
-pub(crate) async fn recv_one(source: &mut Box<dyn Source>) -> Delivery {
-    timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap().into_vec().remove(0)
-}
-
 pub(crate) async fn recv_many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut deliveries = Vec::new();
     while deliveries.len() < count {
-        deliveries.push(recv_one(source).await);
+        deliveries.push(take_one(source).await);
     }
     deliveries
 }
@@ -75,7 +71,7 @@ pub(crate) async fn ack(delivery: Delivery) -> Settled {
 
 /// Receives and acknowledges one message.
 pub(crate) async fn consume(source: &mut Box<dyn Source>) -> Arc<Message> {
-    let delivery = recv_one(source).await;
+    let delivery = take_one(source).await;
     let message = Arc::clone(&delivery.message);
     assert_eq!(ack(delivery).await, Settled::Confirmed);
     message

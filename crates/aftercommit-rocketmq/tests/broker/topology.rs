@@ -8,8 +8,8 @@ use test_support::rocketmq::classic::send_batch;
 use tokio::time::timeout;
 
 use crate::support::{
-    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, publish, recv_one, send, shared_url,
-    subscription, until,
+    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, publish, send, shared_url,
+    subscription, take_one, until,
 };
 
 /// The broker starts a new group at its newest message, as it does once the first has left the page cache.
@@ -130,7 +130,7 @@ async fn unacknowledged_fifo_message_blocks_its_key_even_after_a_crash() {
     let mut crashing = broker.source(&subscription).await.unwrap();
     let mut other = broker.source(&subscription).await.unwrap();
     assert_eq!(other.capabilities().order, Order::PerKey);
-    let held = recv_one(&mut crashing).await;
+    let held = take_one(&mut crashing).await;
     assert!(
         timeout(Duration::from_secs(13), other.recv(1)).await.is_err(),
         "the renewed message did not block its key"

@@ -4,7 +4,7 @@ use aftercommit_core::{
 use aftercommit_sqlqueue::{Config, SqlQueue};
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-use crate::support::{Fixture, ack, body, take};
+use crate::support::{Fixture, ack, body, take_one};
 
 #[tokio::test]
 async fn envelope_edge_cases_survive_a_round_trip() {
@@ -22,7 +22,7 @@ async fn envelope_edge_cases_survive_a_round_trip() {
     sent.occurred_at = Some(date.assume_offset(UtcOffset::from_hms(-5, -30, -7).unwrap()));
     fixture.publish(sent.clone()).await.unwrap();
     let mut source = fixture.source().await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let received = Message::clone(&delivery.message);
     let plain = |message: &Message| {
         let mut message = message.clone();
@@ -48,7 +48,7 @@ async fn malformed_external_row_is_delivered() {
         )
         .await;
     let mut source = fixture.source().await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert_eq!(body(&delivery), b"1");
     assert_eq!(delivery.message.event_type.as_deref(), Some("\u{fffd}"));
     let kept = delivery.message.headers.get("aftercommit-unreadable-headers");

@@ -10,7 +10,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 use test_support::broker::until_down;
 
-use crate::support::{Fixture, ack, body, take, until_up};
+use crate::support::{Fixture, ack, body, take_one, until_up};
 
 const MESSAGES: usize = 50;
 
@@ -55,7 +55,7 @@ async fn assert_reported_until_restored(damage: impl FnOnce(&mut Vec<u8>)) {
     assert_reported(&error.to_string());
     replace(&fixture, &backup);
     for number in 0..MESSAGES {
-        let delivery = take(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(body(&delivery), format!("{number:0>500}").as_bytes());
         ack(delivery).await.unwrap();
     }
@@ -116,7 +116,7 @@ async fn missing_table_is_reported_until_restored() {
     let error = fixture.publish(Message::new("2")).await.unwrap_err();
     assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
     fixture.execute("ALTER TABLE gone RENAME TO aftercommit_queue_contents").await;
-    assert_eq!(body(&take(&mut source).await), b"1");
+    assert_eq!(body(&take_one(&mut source).await), b"1");
     assert_eq!(fixture.total().await, 1);
 }
 

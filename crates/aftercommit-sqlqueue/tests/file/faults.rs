@@ -9,7 +9,7 @@ use test_support::broker::until_down_with;
 use test_support::until::until_true;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Fixture, TIMEOUT, ack, body, take, until_up};
+use crate::support::{Fixture, TIMEOUT, ack, body, take_one, until_up};
 
 async fn lock(fixture: &Fixture) -> sqlx::sqlite::SqliteConnection {
     let mut holder = fixture.external_connection().await;
@@ -27,7 +27,7 @@ async fn writes_wait_for_an_external_transaction() {
     let fixture = Fixture::with(long_timeouts).await;
     fixture.send(&["1"]).await;
     let mut source = fixture.source().await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let mut holder = lock(&fixture).await;
     let start = Instant::now();
     let release = async {
@@ -38,7 +38,7 @@ async fn writes_wait_for_an_external_transaction() {
     published.unwrap();
     settled.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(3));
-    assert_eq!(body(&take(&mut source).await), b"2");
+    assert_eq!(body(&take_one(&mut source).await), b"2");
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn lock_timeout_is_reported_and_loses_no_message() {
     let reason = health.reason().expect("health should be down");
     assert!(reason.contains("queue.db") && reason.contains("write lock"), "{reason}");
     holder.close().await.unwrap();
-    assert_eq!(body(&take(&mut source).await), b"1");
+    assert_eq!(body(&take_one(&mut source).await), b"1");
     until_up(&health).await;
     assert_eq!(fixture.total().await, 1, "the failed publish should not be stored");
 }
@@ -73,7 +73,7 @@ async fn source_recovers_when_the_file_is_writable_again() {
     let mut source = fixture.source().await;
     let health = source.health();
     fixture.send(&["1"]).await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let holder = lock(&fixture).await;
     until_true("a renewal has failed", TIMEOUT, || !health.is_up()).await;
     holder.close().await.unwrap();
@@ -119,7 +119,7 @@ async fn source_reports_a_damaged_file_and_resumes_after_a_restore() {
     fs::remove_dir_all(current).unwrap();
     fs::rename(&saved, current).unwrap();
     until_up(&health).await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert_eq!(body(&delivery), b"kept");
     ack(delivery).await.unwrap();
     fixture.send(&["next"]).await;

@@ -4,7 +4,7 @@ use aftercommit_core::{Message, Redelivered, Redelivery, SettleError, Settled};
 use test_support::until::{until, until_true};
 use tokio::time::Instant;
 
-use crate::support::{Fixture, TIMEOUT, VISIBILITY, ack, body, take, until_depth};
+use crate::support::{Fixture, TIMEOUT, VISIBILITY, ack, body, take_one, until_depth};
 
 /// Holds a lease across several renewals. The timeout far exceeds any renewal delay on a busy machine.
 #[tokio::test]
@@ -13,7 +13,7 @@ async fn lease_is_renewed_during_a_long_handler() {
     let fixture = Fixture::with(|config| config.with_visibility(visibility).unwrap()).await;
     fixture.send(&["long"]).await;
     let (mut source, mut other) = (fixture.source().await, fixture.source().await);
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let first = fixture.lease().await;
     let renewed = first + i64::try_from(visibility.as_millis()).unwrap() / 2;
     tokio::select! {
@@ -31,7 +31,7 @@ async fn lease_taken_over_is_lost_and_settles_nothing() {
     let fixture = Fixture::new().await;
     fixture.send(&["1", "2"]).await;
     let mut source = fixture.source().await;
-    let (one, two) = (take(&mut source).await, take(&mut source).await);
+    let (one, two) = (take_one(&mut source).await, take_one(&mut source).await);
     fixture.execute("UPDATE aftercommit_queue_messages SET token = zeroblob(16)").await;
     // The table decides even before the source notices.
     assert!(matches!(ack(one).await, Err(SettleError::Lost { .. })));
@@ -46,8 +46,8 @@ async fn dropped_delivery_is_redelivered_when_its_lease_expires() {
     fixture.send(&["dropped"]).await;
     let mut source = fixture.source().await;
     let start = Instant::now();
-    drop(take(&mut source).await);
-    let redelivered = take(&mut source).await;
+    drop(take_one(&mut source).await);
+    let redelivered = take_one(&mut source).await;
     assert!(start.elapsed() >= VISIBILITY * 9 / 10, "redelivered after only {:?}", start.elapsed());
     assert_eq!(redelivered.redelivered, Redelivered::Yes);
     ack(redelivered).await.unwrap();
@@ -61,7 +61,7 @@ async fn dropped_deliveries_do_not_use_up_the_prefetch() {
     let small_prefetch = fixture.subscription.clone().with_prefetch(1).unwrap();
     let mut source = aftercommit_core::Broker::source(&fixture.queue, &small_prefetch).await.unwrap();
     for _ in 0..3 {
-        assert_eq!(body(&take(&mut source).await), b"1");
+        assert_eq!(body(&take_one(&mut source).await), b"1");
     }
 }
 
@@ -70,7 +70,7 @@ async fn close_releases_unsettled_messages_and_keeps_delays() {
     let fixture = Fixture::with(|config| config.with_visibility(Duration::from_secs(3600)).unwrap()).await;
     fixture.send(&["waiting", "out"]).await;
     let mut source = fixture.source().await;
-    let (waiting, unsettled) = (take(&mut source).await, take(&mut source).await);
+    let (waiting, unsettled) = (take_one(&mut source).await, take_one(&mut source).await);
     waiting.release(Redelivery::After(Duration::from_secs(3600))).await.unwrap();
     let depth = fixture.queue.depth("orders").await.unwrap();
     assert_eq!((depth.ready, depth.waiting, depth.unsettled), (0, 1, 1));
@@ -79,7 +79,7 @@ async fn close_releases_unsettled_messages_and_keeps_delays() {
     let depth = fixture.queue.depth("orders").await.unwrap();
     assert_eq!((depth.ready, depth.waiting, depth.unsettled), (1, 1, 0));
     let mut source = fixture.source().await;
-    assert_eq!(body(&take(&mut source).await), b"out");
+    assert_eq!(body(&take_one(&mut source).await), b"out");
 }
 
 /// A crashed process's lease and a delay, both starting an hour in the future.
@@ -97,7 +97,7 @@ async fn backward_clock_jump_does_not_extend_leases_or_delays() {
         .await;
     let mut source = fixture.source().await;
     for expected in [b"leased".as_slice(), b"delayed"] {
-        let delivery = take(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(body(&delivery), expected);
         ack(delivery).await.unwrap();
     }
@@ -109,11 +109,11 @@ async fn due_messages_are_delivered_in_publish_order() {
     let fixture = Fixture::new().await;
     fixture.send(&["1", "2", "3"]).await;
     let mut source = fixture.source().await;
-    let first = take(&mut source).await;
+    let first = take_one(&mut source).await;
     first.release(Redelivery::After(Duration::from_millis(50))).await.unwrap();
     until_depth(&fixture, |depth| depth.ready == 3).await;
     for expected in [b"1", b"2", b"3"] {
-        let delivery = take(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(body(&delivery), expected);
         ack(delivery).await.unwrap();
     }
@@ -126,9 +126,9 @@ async fn lease_does_not_rewrite_the_body_and_ack_deletes_it() {
     fixture.publish(Message::new(vec![7; 1 << 20])).await.unwrap();
     fixture.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
     let mut source = fixture.source().await;
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     delivery.release(Redelivery::Now).await.unwrap();
-    let delivery = take(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let log = fixture.folder.path().join("queue.db-wal").metadata().unwrap().len();
     assert!((1..200_000).contains(&log), "{log} bytes in the WAL");
     ack(delivery).await.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Delivery, Redelivery, Source};
 use tokio::time::timeout;
 
-use crate::support::{Fixture, ack, body, take};
+use crate::support::{Fixture, ack, body, take_one};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -32,7 +32,7 @@ async fn assert_waits(source: &mut Box<dyn Source>) {
 async fn receive<const N: usize>(source: &mut Box<dyn Source>, bodies: &[u8; N]) -> [Delivery; N] {
     let mut deliveries = Vec::new();
     for expected in bodies {
-        let delivery = take(source).await;
+        let delivery = take_one(source).await;
         assert_eq!(body(&delivery), [*expected]);
         deliveries.push(delivery);
     }
@@ -100,7 +100,7 @@ async fn frozen_source_loses_all_deliveries_before_it_receives_one_again() {
 #[tokio::test]
 async fn dropped_delivery_is_not_overtaken() {
     let (fixture, mut source, _) = setup(HOUR).await;
-    drop(take(&mut source).await);
+    drop(take_one(&mut source).await);
     assert_waits(&mut source).await;
     expire(&fixture, 1).await;
     let _held = receive(&mut source, b"123").await;
@@ -109,7 +109,7 @@ async fn dropped_delivery_is_not_overtaken() {
 #[tokio::test]
 async fn delayed_message_does_not_block_the_queue() {
     let (_fixture, mut first, mut second) = setup(HOUR).await;
-    take(&mut first).await.release(Redelivery::After(HOUR)).await.unwrap();
+    take_one(&mut first).await.release(Redelivery::After(HOUR)).await.unwrap();
     let _held = receive(&mut second, b"23").await;
 }
 

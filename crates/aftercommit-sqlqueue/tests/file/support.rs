@@ -3,16 +3,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, SettleError, Settled,
-    Source, Subscription,
+    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, Source, Subscription,
 };
 use aftercommit_sqlqueue::{Config, Depth, SqlQueue};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _};
 use tempfile::TempDir;
-pub(crate) use test_support::broker::until_up;
+pub(crate) use test_support::broker::{ack, take_one, until_up};
 use test_support::until::until;
-use tokio::time::timeout;
 
 /// How long anything may take before a test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,16 +80,6 @@ impl Fixture {
     pub(crate) async fn total(&self) -> u64 {
         self.queue.depth("orders").await.unwrap().total()
     }
-}
-
-pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
-    batch.into_iter().next().unwrap()
-}
-
-#[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
 }
 
 pub(crate) fn body(delivery: &Delivery) -> &[u8] {

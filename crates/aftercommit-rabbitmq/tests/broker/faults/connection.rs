@@ -11,13 +11,13 @@ use aftercommit_rabbitmq::Config;
 use tokio::io::AsyncReadExt;
 
 use super::{Proxied, until_down, until_up};
-use crate::support::{TIMEOUT, ack, assert_no_delivery, recv_many, recv_one, send, text};
+use crate::support::{TIMEOUT, ack, assert_no_delivery, send, take, take_one, text};
 
 /// Consumes until each of these has been acked at least once, whatever happens to the connection.
 async fn consume(source: &mut Box<dyn aftercommit_core::Source>, numbers: Range<usize>) {
     let mut remaining: HashSet<_> = numbers.map(|number| number.to_string()).collect();
     while !remaining.is_empty() {
-        let delivery = recv_one(source).await;
+        let delivery = take_one(source).await;
         let body = text(&delivery);
         match ack(delivery).await {
             Ok(_) => drop(remaining.remove(&body)),
@@ -114,7 +114,7 @@ async fn lost_confirm_returns_unknown_and_stores_the_message_once() {
     assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
     timeout(TIMEOUT, lost.fired()).await.expect("the proxy should drop the confirm");
     let mut source = proxied.direct.source().await;
-    assert_eq!(text(&recv_one(&mut source).await), "once");
+    assert_eq!(text(&take_one(&mut source).await), "once");
     assert_no_delivery(&mut source).await;
 }
 
@@ -124,10 +124,10 @@ async fn stale_ackers_are_lost_and_send_nothing() {
     let proxied = Proxied::with("stale", |config| config.with_heartbeat(TIMEOUT).unwrap()).await;
     proxied.direct.publish(0..4).await;
     let mut source = proxied.source().await;
-    let stale = recv_many(&mut source, 4).await;
+    let stale = take(&mut source, 4).await;
     proxied.proxy.cut();
     // The same tags again, on the next channel.
-    let fresh = recv_many(&mut source, 4).await;
+    let fresh = take(&mut source, 4).await;
     let sent = proxied.proxy.counts().to_server;
     for (n, delivery) in stale.into_iter().enumerate() {
         assert!(delivery.is_lost());
@@ -150,11 +150,11 @@ async fn released_delivery_is_redelivered_only_once_after_a_reconnect() {
     let mut source = proxied.source().await;
     // Longer than the client needs to notice the cut; until then it would redeliver a held message that is due.
     let delay = Duration::from_secs(5);
-    recv_one(&mut source).await.release(Redelivery::After(delay)).await.unwrap();
+    take_one(&mut source).await.release(Redelivery::After(delay)).await.unwrap();
     let due = Instant::now() + delay;
     proxied.proxy.cut();
     // Once, from the broker; not a second time from the client.
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert_eq!(delivery.redelivered, aftercommit_core::Redelivered::Yes);
     while Instant::now() < due {
         assert_no_delivery(&mut source).await;
@@ -178,7 +178,7 @@ async fn health_is_down_during_an_outage_and_recovers() {
     assert!(reason.contains("127.0.0.1") && !reason.contains("guest"), "{reason}");
     proxied.proxy.accept().unwrap();
     until_up(&health).await;
-    ack(recv_one(&mut source).await).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
     source.close().await.unwrap();
     assert!(!health.is_up());
 }
@@ -199,7 +199,7 @@ async fn heartbeat_detects_an_unresponsive_broker() {
     proxied.proxy.cut();
     until_up(&health).await;
     proxied.direct.publish([1]).await;
-    ack(recv_one(&mut source).await).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
 }
 
 /// Each attempt costs lapin a thread and a socket, which would pile up during an outage unless they are aborted.

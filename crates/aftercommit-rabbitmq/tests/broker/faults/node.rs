@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{until_down, until_up};
-use crate::support::{TIMEOUT, ack, long_timeouts, recv_many, recv_one, send, text};
+use crate::support::{TIMEOUT, ack, long_timeouts, send, take, take_one, text};
 
 async fn node(extra_config: &'static str) -> Arc<Node> {
     let started = spawn_blocking(move || Node::start(NodeOptions { extra_config })).await.unwrap();
@@ -82,7 +82,7 @@ async fn node_restart_loses_nothing_and_consuming_resumes() {
         }
         let mut source = fixture.source().await;
         let health = source.health();
-        let mut stale = recv_many(&mut source, 3).await;
+        let mut stale = take(&mut source, 3).await;
         ack(stale.remove(0)).await.unwrap();
         on(&node, move |node| if is_killed { node.kill() } else { node.stop() }).await.unwrap();
         until_down(&health).await;
@@ -95,7 +95,7 @@ async fn node_restart_loses_nothing_and_consuming_resumes() {
         // The first acknowledgement may have been lost with the node.
         let mut bodies = Vec::new();
         while bodies.last().is_none_or(|body| body != "4") {
-            let delivery = recv_one(&mut source).await;
+            let delivery = take_one(&mut source).await;
             bodies.push(text(&delivery));
             ack(delivery).await.unwrap();
         }
@@ -119,14 +119,14 @@ async fn consumer_timeout_causes_a_reconnect_and_loses_no_message() {
         fixture.publish(&*publisher, "slow").await.unwrap();
         let mut source = fixture.source().await;
         let health = source.health();
-        let slow = recv_one(&mut source).await;
+        let slow = take_one(&mut source).await;
         let deadline = Instant::now() + TIMEOUT;
         let (mut quick, mut is_redelivered) = (0, false);
         // Wait for the broker to close the channel, and then for the slow message's redelivery.
         while !slow.is_lost() || !is_redelivered {
             assert!(Instant::now() < deadline, "lost: {}, redelivered: {is_redelivered}", slow.is_lost());
             fixture.publish_until_ok(&*publisher, "quick").await;
-            let delivery = recv_one(&mut source).await;
+            let delivery = take_one(&mut source).await;
             if text(&delivery) == "slow" {
                 is_redelivered = true;
                 assert_eq!(delivery.redelivered, Redelivered::Yes);
@@ -157,7 +157,7 @@ async fn memory_alarm_times_out_publishes_and_does_not_affect_consumers() {
     let short_deadline = long_timeouts(config).with_publish_deadline(Duration::from_secs(5)).unwrap();
     let publisher = aftercommit_rabbitmq::connect(short_deadline).await.unwrap().publisher().await.unwrap();
     let mut source = fixture.source().await;
-    let waiting = recv_many(&mut source, 2).await;
+    let waiting = take(&mut source, 2).await;
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0"])).await.unwrap();
     let mut mentions_alarm = false;
     for _ in 0..3 {
@@ -179,7 +179,7 @@ async fn memory_alarm_times_out_publishes_and_does_not_affect_consumers() {
     // alarm.
     let mut bodies = Vec::new();
     while bodies.last().is_none_or(|body| body != "4") {
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         bodies.push(text(&delivery));
         ack(delivery).await.unwrap();
     }

@@ -4,7 +4,7 @@ use test_support::logs;
 
 use super::{until_down, until_up};
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, config, recv_one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, take_one, text};
 
 #[tokio::test]
 async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
@@ -14,7 +14,7 @@ async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
         queue.publish(["old"]).await;
         let mut source = queue.source().await;
         let health = source.health();
-        let stale = recv_one(&mut source).await;
+        let stale = take_one(&mut source).await;
         management::delete_queue(&queue.subscription.source);
         until_down(&health).await;
         let failure = ["failed to resubscribe", &queue.subscription.source];
@@ -26,7 +26,7 @@ async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
         queue.broker.declare(&queue.subscription).await.unwrap();
         until_up(&health).await;
         queue.publish(["new"]).await;
-        let fresh = recv_one(&mut source).await;
+        let fresh = take_one(&mut source).await;
         assert_eq!(text(&fresh), "new");
         let result = ack(stale).await;
         assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");

@@ -8,7 +8,7 @@ use aftercommit_rabbitmq::{Config, Sasl, connect};
 use test_servers::services::rabbitmq::{Node, NodeOptions};
 use tokio::task::spawn_blocking;
 
-use crate::support::{ack, recv_one, send, text};
+use crate::support::{ack, send, take_one, text};
 
 struct CertificateDir(PathBuf);
 
@@ -87,7 +87,7 @@ async fn round_trip(config: Config) {
     // Larger than one TLS record.
     let body = "encrypted ".repeat(50_000);
     send(&*broker.publisher().await.unwrap(), to, Message::new(body.clone())).await.unwrap();
-    let delivery = recv_one(&mut broker.source(&subscription).await.unwrap()).await;
+    let delivery = take_one(&mut broker.source(&subscription).await.unwrap()).await;
     assert_eq!(text(&delivery), body);
     drop(ack(delivery).await);
 }
