@@ -7,6 +7,7 @@ use aftercommit_inbox::failures::{Blockage, Query, Record, Scope, State, StoredF
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Objection};
 use aftercommit_inbox::{Consumer, Outcome, Router, Running, Session as _};
 use aftercommit_model_store::Edit;
+use test_support::suites::AnyStore;
 
 use crate::database::{Database, Store};
 use crate::harness::{Harness, Mode, eventually, message, stop};
@@ -182,10 +183,10 @@ fn order(key: &str, number: u64) -> Message {
     message(key, number).with_type("order")
 }
 
-async fn routing<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Consumer<S> {
+async fn routing<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Consumer<AnyStore> {
     let router =
         Router::new().on_type("order", it.recorder.clone()).on("refund", refund_version, it.recorder.clone());
-    Consumer::new(it.store().await, router)
+    Consumer::new(it.any_store().await, router)
 }
 
 async fn deploy<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Running {

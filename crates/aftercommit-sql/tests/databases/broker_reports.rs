@@ -17,6 +17,7 @@ use aftercommit_model_store as model;
 use async_trait::async_trait;
 use test_support::logs;
 use test_support::model::in_virtual_time;
+use test_support::suites::AnyStore;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Database, HOUR, SqlStore, Store};
@@ -41,11 +42,11 @@ fn orders() -> Subscription {
 }
 
 impl Reporting {
-    async fn start(self: &Arc<Self>, store: impl InboxStore) -> Running {
-        self.run(Consumer::new(store, Recorder::default()).operator_control(false)).await
+    async fn start(self: &Arc<Self>, store: impl Store) -> Running {
+        self.run(Consumer::new(AnyStore::full(store), Recorder::default()).operator_control(false)).await
     }
 
-    async fn run(self: &Arc<Self>, consumer: Consumer<impl InboxStore>) -> Running {
+    async fn run(self: &Arc<Self>, consumer: Consumer<AnyStore>) -> Running {
         logs::capture();
         self.declare(&orders()).await.unwrap();
         consumer.start(self.clone(), orders()).await.unwrap()
@@ -217,7 +218,7 @@ fn deleted_queue_is_declared_again_only_on_request_and_after_its_loss_is_recorde
         in_virtual_time(async {
             let broker = Arc::new(Reporting::default());
             let database = model::Database::new(environment::now_utc());
-            let consumer = Consumer::new(database.connect(4), Recorder::default());
+            let consumer = Consumer::new(AnyStore::full(database.connect(4)), Recorder::default());
             let running = broker.run(consumer.declare_when_missing(declares)).await;
             database.set_available(false);
             broker.inner.delete_queue("orders");
@@ -294,7 +295,8 @@ fn derived_retention_follows_the_window_and_prunes_nothing_while_it_is_unknown()
             let broker = Arc::new(Reporting { window: Mutex::new(Some(HOUR)), ..Reporting::default() });
             let database = Database::model().await;
             let retention = Retention::for_republished_sources(&*broker, &[&orders()], 2 * HOUR).await;
-            let consumer = Consumer::new(database.sandbox.store(4).await.unwrap(), Recorder::default());
+            let consumer =
+                Consumer::new(AnyStore::full(database.sandbox.store(4).await.unwrap()), Recorder::default());
             let running = broker.run(consumer.retention(retention.unwrap().unwrap())).await;
             let outgoing = Outgoing::new(
                 Destination::new("").with_routing_key("orders"),

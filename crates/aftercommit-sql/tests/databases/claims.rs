@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_inbox::{Fault, InboxStore as _, SequenceStore, Session};
+use aftercommit_inbox::{Fault, InboxStore as _, Session};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, SqliteInbox, SqliteInboxOptions};
 use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
@@ -42,7 +42,7 @@ async fn held_claims_and_leases_fail_early<S: Store>(db: &Database<S>) {
     session.rollback().await.unwrap();
 }
 
-async fn handlers_and_plain_claims_keep_waiting<S: Store + SequenceStore>(db: &Database<S>) {
+async fn handlers_and_plain_claims_keep_waiting<S: Store>(db: &Database<S>) {
     let ([held, single, first, ahead], consumer) = (["1", "2", "3", "4"].map(|id| key(id).id), billing());
     let claim = async |id| {
         let mut session = db.store.open().await.unwrap();
@@ -71,7 +71,7 @@ async fn handlers_and_plain_claims_keep_waiting<S: Store + SequenceStore>(db: &D
     tokio::join!(handle(single), handle(chained), plain_claim, commit);
 }
 
-async fn check<S: Store + SequenceStore>(db: Database<S>) {
+async fn check<S: Store>(db: Database<S>) {
     held_claims_and_leases_fail_early(&db).await;
     handlers_and_plain_claims_keep_waiting(&db).await;
     db.remove().await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use aftercommit_core::identity::position;
 use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
+use test_support::suites::{AnySession, AnyStore};
 use test_support::until::until_true;
 use tokio_util::sync::CancellationToken;
 
@@ -20,10 +21,10 @@ on_each_database!(
     ],
 );
 
-fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
+fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<AnyStore> {
     Consumer::new(
-        database.store.clone(),
-        handler_fn(|_: &mut S::Connection, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
+        AnyStore::full(database.store.clone()),
+        handler_fn(|_: &mut AnySession, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
     )
 }
 
@@ -96,8 +97,10 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
             Ok(Handled::Applied)
         })
     });
-    let running =
-        Consumer::leased(database.store.clone(), handler).start(broker, subscription).await.unwrap();
+    let running = Consumer::leased(AnyStore::full(database.store.clone()), handler)
+        .start(broker, subscription)
+        .await
+        .unwrap();
     assert_eq!(outcomes(&running, 2).await, [2, 0]);
     assert_eq!(*calls.lock().unwrap(), ["1", "1", "2"]);
     running.until(async {}).await.unwrap();

@@ -8,7 +8,7 @@ use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::store::ClaimHeld;
-use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, Session, StoreError};
+use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, SequenceStore, Session, StoreError};
 use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
@@ -44,7 +44,7 @@ macro_rules! on_each_database {
     };
 }
 
-pub(crate) trait Store: LeaseStore + InboxAdmin {
+pub(crate) trait Store: LeaseStore + SequenceStore + InboxAdmin {
     async fn edit(&self, edit: Edit);
 
     /// Renames a column, so that storing a message fails, or restores it. Returns `false` if the store has no schema.
@@ -78,7 +78,7 @@ impl<S: SqlStore> Store for S {
     }
 }
 
-pub(crate) trait SqlStore: LeaseStore + InboxAdmin {
+pub(crate) trait SqlStore: LeaseStore + SequenceStore + InboxAdmin {
     const USES_XA: bool = false;
 
     /// Runs SQL that writes; `{s}` qualifies a table.

@@ -200,7 +200,7 @@ async fn outbox_calls_and_statements_change_nothing_in_a_rebuild<S: ProducerStor
     assert_eq!(rebuilding.scope(cancel).await, (Cancellation::NotFound, 0));
     tx.commit().await.unwrap();
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, [""; 0]);
-    store.advance(2 * HOUR).await;
+    store.advance_schedule(2 * HOUR).await;
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, ["kept"]);
 }
 

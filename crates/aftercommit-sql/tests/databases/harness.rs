@@ -10,6 +10,7 @@ use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Lease, Running, 
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_model_store::Edit;
 use async_trait::async_trait;
+use test_support::suites::AnyStore;
 pub(crate) use test_support::until::eventually;
 
 use crate::database::{Database, Store, billing};
@@ -109,8 +110,14 @@ impl<'a, S: Store> Harness<'a, S> {
         self.database.sandbox.store(6).await.unwrap()
     }
 
-    pub(crate) async fn consumer(&self, mode: Mode) -> Consumer<S> {
-        let (store, recorder) = (self.store().await, self.recorder.clone());
+    /// Like [`store`](Self::store). Consumers on it are compiled once for all databases.
+    pub(crate) async fn any_store(&self) -> AnyStore {
+        AnyStore::full(self.store().await)
+    }
+
+    pub(crate) async fn consumer(&self, mode: Mode) -> Consumer<AnyStore> {
+        let store = self.any_store().await;
+        let recorder = self.recorder.clone();
         match mode {
             Mode::Single => Consumer::new(store, recorder),
             Mode::Batch => Consumer::new(store, recorder).max_batch(5),
@@ -122,12 +129,12 @@ impl<'a, S: Store> Harness<'a, S> {
         }
     }
 
-    pub(crate) async fn start(&self, consumer: Consumer<S>) -> Running {
+    pub(crate) async fn start(&self, consumer: Consumer<impl InboxStore>) -> Running {
         consumer.start(Arc::new(self.broker.connect()), self.subscription.clone()).await.unwrap()
     }
 
     /// Starts an instance that receives nothing from the broker, like one without partitions.
-    pub(crate) async fn start_standby(&self, consumer: Consumer<S>) -> Running {
+    pub(crate) async fn start_standby(&self, consumer: Consumer<impl InboxStore>) -> Running {
         let broker = crate::sandbox::broker();
         broker.declare(&self.subscription).await.unwrap();
         consumer.start(broker, self.subscription.clone()).await.unwrap()

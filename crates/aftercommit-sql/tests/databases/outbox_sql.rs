@@ -84,6 +84,6 @@ async fn statements_commit_or_roll_back_with_their_transaction<S: ProducerStore>
         Vec::from_iter(published.iter().map(|it| (it.id.as_str(), it.sequence))),
         [("sequenced", Some(i64::MAX))]
     );
-    store.advance(HOUR * 25).await;
+    store.advance_schedule(HOUR * 25).await;
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, ["kept"]);
 }

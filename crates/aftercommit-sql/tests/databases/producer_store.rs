@@ -35,7 +35,7 @@ pub(crate) trait ProducerStore:
     }
 
     /// Moves the time of all scheduled events into the past.
-    async fn advance(&self, time: Duration) {
+    async fn advance_schedule(&self, time: Duration) {
         let earlier = Self::shifted("not_before", -time.as_secs().cast_signed());
         self.execute(&format!("UPDATE {{s}}.outbox_scheduled SET not_before = {earlier}")).await;
     }

@@ -8,6 +8,7 @@ use aftercommit_inbox::Consumer;
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+use test_support::suites::AnyStore;
 
 use crate::database::{Database, Store};
 use crate::harness::{Harness, Mode, message, stop};
@@ -30,7 +31,7 @@ fn keyless(key: &str, number: u64) -> Message {
 }
 
 /// Orders by this many of the body's first bytes, or without a key function for 0.
-async fn by_prefix<S: Store>(harness: &Harness<'_, S>, length: usize) -> Consumer<S> {
+async fn by_prefix<S: Store>(harness: &Harness<'_, S>, length: usize) -> Consumer<AnyStore> {
     let consumer = harness.consumer(Mode::Single).await.ordered_keyless();
     if length == 0 { consumer } else { consumer.key_from(move |it| Some(it.body.as_ref()?.slice(..length))) }
 }

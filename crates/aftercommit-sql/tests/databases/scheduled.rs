@@ -55,7 +55,7 @@ async fn event_is_not_in_the_backlog_and_blocks_nothing_until_due<S: ProducerSto
     assert_eq!(publish_ids(&outbox, 10).await, ["at once"]);
 
     store.append(&[event("first")]).await;
-    store.advance(HOUR * 3).await;
+    store.advance_schedule(HOUR * 3).await;
     let backlog = outbox.backlog().await.unwrap();
     assert!(backlog.pending == 4 && backlog.oldest > HOUR, "overdue events are a backlog: {backlog:?}");
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, ["first", "second", "third", "last"]);
@@ -79,7 +79,7 @@ async fn cancellation_reports_whether_it_was_in_time<S: ProducerStore>(database:
     let mut tx = store.transaction().await;
     assert_eq!(store.new_outbox().cancel(&mut tx, "undone").await.unwrap(), Cancellation::Cancelled);
     tx.rollback().await.unwrap();
-    store.advance(HOUR * 2).await;
+    store.advance_schedule(HOUR * 2).await;
     assert_eq!(cancel(store, "overdue").await, Cancellation::Cancelled, "no relay has taken it");
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, ["undone"]);
     assert_eq!(cancel(store, "undone").await, Cancellation::TooLate);

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use aftercommit_core::envelope::header;
 use aftercommit_core::{Broker as _, Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, Outcome, Running, SequenceStore, Sequenced, sequenced};
+use aftercommit_inbox::{Consumer, Outcome, Running, Sequenced, sequenced};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
+use test_support::suites::AnyStore;
 
 use crate::database::{Database, HOUR, SqlStore, Store, billing};
 use crate::harness::{Harness, Recorder, eventually, message, stop};
@@ -36,13 +37,10 @@ fn both_storages(retry: RetryPolicy) -> [Subscription; 2] {
     [orders.clone(), orders.failures_in_database()]
 }
 
-type Options<S> = fn(Sequenced<S, Recorder>) -> Sequenced<S, Recorder>;
+type Options = fn(Sequenced<AnyStore, Recorder>) -> Sequenced<AnyStore, Recorder>;
 
-async fn consumer<S: Store + SequenceStore + Clone>(
-    harness: &Harness<'_, S>,
-    options: Options<S>,
-) -> Consumer<S> {
-    let store = harness.store().await;
+async fn consumer<S: Store>(harness: &Harness<'_, S>, options: Options) -> Consumer<AnyStore> {
+    let store = harness.any_store().await;
     Consumer::new(store.clone(), options(sequenced(store, &billing(), harness.recorder.clone())))
 }
 
@@ -53,9 +51,7 @@ async fn expect_outcomes(running: &Running, applied: u64, duplicates: u64, dead_
     eventually(counts, [applied, duplicates, dead_letters]).await;
 }
 
-async fn early_events_on_two_instances_spend_no_attempt<S: Store + SequenceStore + Clone>(
-    database: &Database<S>,
-) {
+async fn early_events_on_two_instances_spend_no_attempt<S: Store>(database: &Database<S>) {
     // Without retries, one spent attempt is a dead letter.
     for subscription in both_storages(RetryPolicy::new([]).unwrap()) {
         let harness = Harness::new(database, subscription).await;
@@ -75,9 +71,7 @@ async fn early_events_on_two_instances_spend_no_attempt<S: Store + SequenceStore
     }
 }
 
-async fn early_events_beyond_the_prefetch_do_not_block_their_predecessor<S: Store + SequenceStore + Clone>(
-    database: &Database<S>,
-) {
+async fn early_events_beyond_the_prefetch_do_not_block_their_predecessor<S: Store>(database: &Database<S>) {
     for subscription in both_storages(RetryPolicy::new([]).unwrap().blocking_keys()) {
         let harness = Harness::new(database, subscription).await;
         harness.send((1..=25).rev().map(|n| event("a", n))).await;
@@ -89,9 +83,7 @@ async fn early_events_beyond_the_prefetch_do_not_block_their_predecessor<S: Stor
     }
 }
 
-async fn early_events_wait_for_a_failing_predecessor<S: Store + SequenceStore + Clone>(
-    database: &Database<S>,
-) {
+async fn early_events_wait_for_a_failing_predecessor<S: Store>(database: &Database<S>) {
     for subscription in both_storages(RetryPolicy::new([Duration::from_millis(20); 2]).unwrap()) {
         let harness = Harness::new(database, subscription).await;
         ["a-1", "a-2", "a-3"].iter().for_each(|body| harness.recorder.fail(body, 2, Failure::transient));
@@ -103,7 +95,7 @@ async fn early_events_wait_for_a_failing_predecessor<S: Store + SequenceStore + 
     }
 }
 
-async fn gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Clone>(database: &Database<S>) {
+async fn gap_that_does_not_close_spends_attempts<S: Store>(database: &Database<S>) {
     for subscription in
         both_storages(RetryPolicy::new([Duration::from_millis(10); 2]).unwrap().blocking_keys())
     {
@@ -125,25 +117,21 @@ async fn gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Clon
     }
 }
 
-async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store + SequenceStore + Clone>(
-    database: &Database<S>,
-) {
+async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store>(database: &Database<S>) {
     expect_with_two_sources(database, |handler| handler, [1, 1, 1]).await;
     expect_with_two_sources(database, Sequenced::per_source, [2, 1, 0]).await;
 }
 
 /// It cannot be distinguished from a collision.
-async fn repeated_event_is_dead_lettered_without_the_table_of_sources<S: SqlStore + SequenceStore + Clone>(
-    database: &Database<S>,
-) {
+async fn repeated_event_is_dead_lettered_without_the_table_of_sources<S: SqlStore>(database: &Database<S>) {
     database.store.execute("DROP TABLE {s}.inbox_aggregates").await;
     expect_with_two_sources(database, |handler| handler, [1, 0, 2]).await;
 }
 
 /// Sends an aggregate's first event twice from one source, and once from another.
-async fn expect_with_two_sources<S: Store + SequenceStore + Clone>(
+async fn expect_with_two_sources<S: Store>(
     database: &Database<S>,
-    options: Options<S>,
+    options: Options,
     [applied, duplicates, dead_letters]: [u64; 3],
 ) {
     let [orders, customers] =

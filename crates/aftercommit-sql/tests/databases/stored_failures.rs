@@ -301,7 +301,7 @@ async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Databa
                 Ok(Handled::Applied)
             }
         });
-        harness.start(Consumer::leased(harness.store().await, handler).lanes(2)).await
+        harness.start(Consumer::leased(harness.any_store().await, handler).lanes(2)).await
     };
     let running = start().await.join(start().await);
     harness.expect(4, &[]).await;

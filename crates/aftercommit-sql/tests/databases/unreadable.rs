@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Fault, MessageId, StoreError, Subscription};
+use aftercommit_inbox::Session as _;
 use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
 use aftercommit_inbox::retention::Prune;
-use aftercommit_inbox::{SequenceStore, Session as _};
 use aftercommit_sql::{MySqlInbox, PgInbox};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -52,11 +52,7 @@ async fn prune(store: &impl SqlStore) -> Result<u64, StoreError> {
     Ok(prune.run(store, &CancellationToken::new(), |_| {}).await?.records)
 }
 
-async fn each_table_is_unknown_until_it_is_granted<S: SqlStore + SequenceStore>(
-    owner: &S,
-    limited: &S,
-    role: &str,
-) {
+async fn each_table_is_unknown_until_it_is_granted<S: SqlStore>(owner: &S, limited: &S, role: &str) {
     let grant = async |table: &str| {
         owner.execute(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {{s}}.{table} TO {role}")).await;
     };

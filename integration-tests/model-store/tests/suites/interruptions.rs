@@ -149,7 +149,10 @@ async fn resumed_instance_does_not_take_over_its_own_lease(database: &Database, 
             Ok(Handled::Applied)
         }
     });
-    let running = Consumer::leased(database.connect(4), handler).start(broker, subscription()).await.unwrap();
+    let running = Consumer::leased(AnyStore::full(database.connect(4)), handler)
+        .start(broker, subscription())
+        .await
+        .unwrap();
     sleep(SECOND).await;
     running.pause();
     database.set_available(false);

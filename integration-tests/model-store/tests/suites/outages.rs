@@ -93,7 +93,7 @@ async fn reported_outage_lasts_while_two_copies_take_turns_with_their_lease(
             sleep(SECOND).await;
             Err(Failure::infrastructure("the dependency is unavailable"))
         });
-        let consumer = Consumer::leased(database.connect(4), handler).lanes(1);
+        let consumer = Consumer::leased(AnyStore::full(database.connect(4)), handler).lanes(1);
         instances.push(
             consumer.start(Arc::clone(&broker), subscription().with_prefetch(1).unwrap()).await.unwrap(),
         );
@@ -112,7 +112,10 @@ async fn outage_is_reported_before_its_lease_is_released(database: &Database, _:
         sleep(SECOND * 2).await;
         Err(Failure::infrastructure("the dependency is unavailable"))
     });
-    let running = Consumer::leased(database.connect(4), handler).start(broker, subscription()).await.unwrap();
+    let running = Consumer::leased(AnyStore::full(database.connect(4)), handler)
+        .start(broker, subscription())
+        .await
+        .unwrap();
     sleep(SECOND).await;
     database.set_available(false);
     sleep(SECOND * 2).await;
