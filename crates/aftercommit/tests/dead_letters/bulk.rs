@@ -12,7 +12,7 @@ use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
 use tokio::time::Instant;
 
 use crate::fixture::{DEAD, QUEUE, broker, content, dead_letter, dead_letters, ids, keyed, subscription};
-use crate::offsets::OffsetBroker;
+use crate::offsets::with_offsets;
 
 const ALL: [&str; 7] = ["a1", "c1", "a2", "b1", "a3", "c2", "a4"];
 
@@ -30,7 +30,7 @@ async fn server_with(has_derived_keys: bool) -> MemoryBroker {
 }
 
 fn connect(process: MemoryBroker, has_offsets: bool) -> Arc<dyn Broker> {
-    if has_offsets { Arc::new(OffsetBroker(Arc::new(process))) } else { Arc::new(process) }
+    if has_offsets { with_offsets(process) } else { Arc::new(process) }
 }
 
 async fn replay(broker: Arc<dyn Broker>, filter: &DeadLetterFilter) -> Option<Summary> {

@@ -9,14 +9,14 @@ use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Point, Script};
 
 use crate::fixture::{DEAD, QUEUE, broker, dead_letter_all, ids, subscription};
-use crate::offsets::OffsetBroker;
+use crate::offsets::with_offsets;
 
 const ALL: [&str; 4] = ["keep-1", "a", "keep-2", "b"];
 
 /// How the broker stores acknowledgements.
 type Wrapper = fn(MemoryBroker) -> Arc<dyn Broker>;
 
-const WRAPPERS: [Wrapper; 2] = [|broker| Arc::new(broker), |broker| Arc::new(OffsetBroker(Arc::new(broker)))];
+const WRAPPERS: [Wrapper; 2] = [|broker| Arc::new(broker), with_offsets];
 
 async fn server() -> MemoryBroker {
     let server = broker(Time::Virtual).await;
@@ -79,7 +79,7 @@ async fn replay_interrupted_at_any_step_completes_on_the_next_run() {
 #[tokio::test(start_paused = true)]
 async fn replay_with_offsets_terminates_despite_new_dead_letters() {
     let server = server().await;
-    let dead_letters = DeadLetters::new(Arc::new(OffsetBroker(Arc::new(server.connect()))), subscription());
+    let dead_letters = DeadLetters::new(with_offsets(server.connect()), subscription());
     let mut taking = dead_letters.take(&DeadLetterFilter::new().class(FailureClass::Poison)).await.unwrap();
     let mut sent = 0;
     while let Some(taken) = taking.next().await.unwrap() {

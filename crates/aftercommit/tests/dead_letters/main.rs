@@ -10,3 +10,4 @@ mod isolation;
 mod offsets;
 mod replaying;
 mod throttled;
+mod wrapped;

@@ -2,53 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
+use aftercommit::Broker;
 use aftercommit::core::{
-    Acker, Batch, BrokerError, Capabilities, Finding, Redelivery, SettleError, Settled, Settlement, Signal,
-    Source, SourceError,
+    Acker, Batch, Capabilities, Redelivery, SettleError, Settled, Settlement, Signal, Source, SourceError,
 };
-use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit::memory::MemoryBroker;
 use async_trait::async_trait;
 
+use crate::wrapped::wrap_dead_letters;
+
 /// When the reader closes, acknowledgements after the first unsettled dead letter are lost.
-#[derive(Clone)]
-pub(crate) struct OffsetBroker(pub(crate) Arc<dyn Broker>);
-
-#[async_trait]
-impl Broker for OffsetBroker {
-    fn product(&self) -> &'static str {
-        self.0.product()
-    }
-
-    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.0.declare(subscription).await
-    }
-
-    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.0.check(subscription).await
-    }
-
-    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.0.source(subscription).await
-    }
-
-    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        self.0.publisher().await
-    }
-
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.0.again(subscription, message, after)
-    }
-
-    fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.0.dead_letter(subscription)
-    }
-
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.0.dead_letters(subscription).await?;
-        Ok(Box::new(OffsetSource { inner, next: 0, settled: Arc::default() }))
-    }
+pub(crate) fn with_offsets(broker: MemoryBroker) -> Arc<dyn Broker> {
+    wrap_dead_letters(broker, |inner| OffsetSource { inner, next: 0, settled: Arc::default() })
 }
 
 struct OffsetSource {

@@ -1,23 +1,25 @@
 //! A broker that delivers dead letters more slowly than the idle timeout.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::core::{Backlog, Batch, BrokerError, Capabilities, Finding, Signal, Source, SourceError};
+use aftercommit::DeadLetters;
+use aftercommit::core::{Backlog, Batch, Capabilities, Signal, Source, SourceError};
 use aftercommit::inbox::letters::{DeadLetterFilter, End, LettersError, Taking};
-use aftercommit::memory::{MemoryBroker, Time};
-use aftercommit::{Broker, DeadLetters, Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit::memory::Time;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
 use crate::fixture::{broker, dead_letter_all, remaining_ids, subscription};
+use crate::wrapped::wrap_dead_letters;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 
 async fn taking(interval: Duration) -> Taking {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &IDS).await;
-    let dead_letters = DeadLetters::new(Arc::new(ThrottledBroker { broker, interval }), subscription());
+    let throttle =
+        move |inner| ThrottledSource { inner, interval, due: Instant::now(), remaining: IDS.len() };
+    let dead_letters = DeadLetters::new(wrap_dead_letters(broker, throttle), subscription());
     dead_letters.take(&DeadLetterFilter::new()).await.unwrap()
 }
 
@@ -35,52 +37,6 @@ async fn backlog_that_never_arrives_is_an_error() {
     let error = taking.next().await.unwrap_err();
     assert!(matches!(error, LettersError::Stalled { idle } if idle.as_secs() == 60), "{error:?}");
     assert_eq!(taking.end(), None);
-}
-
-struct ThrottledBroker {
-    broker: MemoryBroker,
-    interval: Duration,
-}
-
-#[async_trait]
-impl Broker for ThrottledBroker {
-    fn product(&self) -> &'static str {
-        self.broker.product()
-    }
-
-    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.broker.declare(subscription).await
-    }
-
-    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.broker.check(subscription).await
-    }
-
-    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.broker.source(subscription).await
-    }
-
-    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        self.broker.publisher().await
-    }
-
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.broker.again(subscription, message, after)
-    }
-
-    fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.broker.dead_letter(subscription)
-    }
-
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.broker.dead_letters(subscription).await?;
-        Ok(Box::new(ThrottledSource {
-            inner,
-            interval: self.interval,
-            due: Instant::now(),
-            remaining: IDS.len(),
-        }))
-    }
 }
 
 /// Delivers one dead letter per interval.
