@@ -48,6 +48,20 @@ pub async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
     delivery.into_acker().ack().await
 }
 
+/// Acknowledges the deliveries one after another.
+pub async fn ack_each(deliveries: impl IntoIterator<Item = Delivery>) {
+    for delivery in deliveries {
+        ack(delivery).await.unwrap();
+    }
+}
+
+/// Like [`ack_each`], and asserts that the broker confirms each acknowledgement.
+pub async fn ack_confirmed(deliveries: Vec<Delivery>) {
+    for delivery in deliveries {
+        assert_eq!(ack(delivery).await.unwrap(), Settled::Confirmed);
+    }
+}
+
 /// Asserts that the startup check has exactly one finding, and returns it.
 pub async fn only_finding(broker: &dyn Broker, subscription: &Subscription) -> Finding {
     let findings = broker.check(subscription).await.unwrap();

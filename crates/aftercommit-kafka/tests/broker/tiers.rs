@@ -9,6 +9,7 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_kafka::{Assignor, Config, Start, connect};
+use test_support::broker::ack_each;
 use test_support::kafka::server::{NODES, Server, with_long_timeouts};
 use tokio::time::{Instant, timeout};
 
@@ -220,9 +221,7 @@ async fn check_recreated_tier(assignor: Assignor) {
         }
     };
     defer(0..5).await;
-    for delivery in take(&mut source, 5).await {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(take(&mut source, 5).await).await;
     let tier = broker.retry_copy(&own, Message::default(), SHORT).unwrap().destination.name;
     let deleted = tier.clone();
     server.operate(move |operator| operator.delete_topic(&deleted)).await.unwrap();

@@ -5,6 +5,7 @@ use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
 use serde_json::json;
+use test_support::broker::ack_each;
 
 use crate::management;
 use crate::support::{
@@ -255,9 +256,7 @@ async fn dead_letter_backlog_is_drained_only_after_the_last_delivery() {
     let mut source = read(&queue).await;
     let window = take(&mut source, 10).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two exceed the prefetch");
-    for delivery in window {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(window).await;
     take(&mut source, 1).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "one is in transit or buffered");
     take(&mut source, 1).await;

@@ -2,6 +2,7 @@
 
 use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
+use test_support::broker::ack_each;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
 use crate::support::{Queue, ack, assert_no_delivery, take_one, text};
@@ -73,9 +74,7 @@ async fn unusual_frames_are_delivered_without_losing_the_subscription() {
         assert!(matches!(message(5).headers.get(""), Some(HeaderValue::Table(_))));
         assert!(matches!(message(8).headers.get("huge"), Some(HeaderValue::I64(-1))));
         assert_eq!(message(11).headers.get(""), Some(&HeaderValue::Null));
-        for delivery in deliveries {
-            ack(delivery).await.unwrap();
-        }
+        ack_each(deliveries).await;
         assert_no_delivery(&mut source).await;
     }
 }

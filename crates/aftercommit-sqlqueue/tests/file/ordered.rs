@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Delivery, Redelivery, Source};
+use test_support::broker::ack_each;
 use tokio::time::timeout;
 
 use crate::support::{Fixture, ack, body, take_one};
@@ -70,9 +71,7 @@ async fn frozen_source_keeps_all_leases_while_one_is_valid() {
     assert_waits(&mut other).await;
     other.close().await.unwrap();
     assert_waits(&mut frozen).await;
-    for delivery in held {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(held).await;
     let _held = receive(&mut frozen, b"3").await;
 }
 

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 use aftercommit_rabbitmq::Config;
+use test_support::broker::ack_each;
 use tokio::io::AsyncReadExt;
 
 use super::{Proxied, until_down, until_up};
@@ -136,9 +137,7 @@ async fn stale_ackers_are_lost_and_send_nothing() {
     }
     assert_no_delivery(&mut source).await;
     assert_eq!(proxied.proxy.counts().to_server, sent, "something was sent for a stale acker");
-    for delivery in fresh {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(fresh).await;
     source.close().await.unwrap();
     assert_no_delivery(&mut proxied.direct.source().await).await;
 }

@@ -8,6 +8,7 @@ use aftercommit_core::{
 };
 use aftercommit_rabbitmq::{Config, QueueType};
 use test_servers::services::rabbitmq::{Node, NodeOptions};
+use test_support::broker::ack_each;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -170,9 +171,7 @@ async fn memory_alarm_times_out_publishes_and_does_not_affect_consumers() {
     }
     assert!(mentions_alarm, "no error mentions the alarm");
     assert!(source.health().is_up());
-    for delivery in waiting {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(waiting).await;
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0.4"])).await.unwrap();
     fixture.publish_until_ok(&*publisher, "4").await;
     // An unsent publish is dropped once its caller has timed out, so at most one copy dates from the start of the

@@ -8,10 +8,11 @@ use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
 use aftercommit_end_to_end::test_consumer::id;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use futures_util::future::{join, join_all};
+use test_support::broker::take;
 use test_support::kafka::server::NODES;
 use tokio::time::timeout;
 
-use super::fixture::{QUIET, Setup, ack, ids, proxied_config, take};
+use super::fixture::{QUIET, Setup, ack, ids, proxied_config};
 use super::threads;
 use crate::support::TestResult;
 
@@ -44,7 +45,7 @@ async fn confirmed_messages_are_not_redelivered() -> TestResult {
         setup.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
     }
     let mut source = setup.source(setup.config()).await?;
-    let taken = take(&mut source, 150).await?;
+    let taken = take(&mut source, 150).await;
     let (mut kept, mut acks) = (Vec::new(), Vec::new());
     for (number, delivery) in taken.into_iter().enumerate() {
         let id = id(&delivery.message);
@@ -83,7 +84,7 @@ async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..3)).await?;
     let mut source = setup.source(setup.config()).await?;
-    let taken = take(&mut source, 3).await?;
+    let taken = take(&mut source, 3).await;
     source.close().await?;
     for (number, delivery) in taken.into_iter().enumerate() {
         let settled = match number {
@@ -93,7 +94,7 @@ async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
     }
     let mut source = setup.source(setup.config()).await?;
-    let redelivered = take(&mut source, 3).await?;
+    let redelivered = take(&mut source, 3).await;
     assert_eq!(redelivered.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
     source.close().await?;
     Ok(())
@@ -151,7 +152,7 @@ async fn closes_despite(
     }
     let config = config.with_close_within(CLOSE_WITHIN)?.with_request_timeout(Duration::from_secs(2))?;
     let mut source = setup.source(config).await?;
-    let mut taken = take(&mut source, 10).await?;
+    let mut taken = take(&mut source, 10).await;
     let held = taken.split_off(8);
     assert_eq!(threads::of(&setup.topic), 2);
     outage.await?;
@@ -186,7 +187,7 @@ async fn close_succeeds_during_a_revocation() -> TestResult {
     let config = setup.shared().with_drain(Duration::from_secs(240))?;
     let config = config.with_close_within(Duration::from_secs(10))?;
     let mut source = setup.source(config).await?;
-    let taken = take(&mut source, 2).await?;
+    let taken = take(&mut source, 2).await;
     let other = setup.source(setup.shared()).await?;
     until_true("a partition is revoked", TIMEOUT, || taken.iter().any(aftercommit_core::Delivery::is_lost))
         .await;
@@ -205,7 +206,7 @@ async fn dropping_a_source_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
     setup.send(0, ids(0..5)).await?;
     let mut source = setup.source(setup.config()).await?;
-    let taken = take(&mut source, 5).await?;
+    let taken = take(&mut source, 5).await;
     drop(source);
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     for delivery in taken {
@@ -221,7 +222,7 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     setup.send(0, ids(0..5)).await?;
     let config = proxied_config(&route).with_close_within(CLOSE_WITHIN)?;
     let mut source = setup.source(config).await?;
-    let taken = take(&mut source, 5).await?;
+    let taken = take(&mut source, 5).await;
     route.proxy().blackhole();
     let acks: Vec<_> = taken.into_iter().map(|delivery| tokio::spawn(ack(delivery))).collect();
     tokio::time::sleep(Duration::from_millis(200)).await;

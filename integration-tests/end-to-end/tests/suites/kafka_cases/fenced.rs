@@ -9,8 +9,9 @@ use aftercommit_core::{BoxError, Settled};
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
+use test_support::broker::take_one;
 
-use super::fixture::{Setup, ack, config_at, start, start_killable, take};
+use super::fixture::{Setup, ack, config_at, start, start_killable};
 use super::threads;
 use crate::support::TestResult;
 
@@ -65,7 +66,7 @@ async fn fenced_source_can_be_closed() -> TestResult {
     // The first source would fail if the instance id stayed taken for longer than this.
     let config = || NAMED(config_at(&setup.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
     let mut first = setup.source(config()?).await?;
-    let of_first = take(&mut first, 1).await?.remove(0);
+    let of_first = take_one(&mut first).await;
     let mut second = setup.source(config()?).await?;
     let health = first.health();
     let waits = tokio::time::timeout(Duration::from_millis(1), first.recv(1)).await;
@@ -73,7 +74,7 @@ async fn fenced_source_can_be_closed() -> TestResult {
     let redelivered = {
         let receiving = first.recv(1);
         let fenced = async {
-            let redelivered = take(&mut second, 1).await?.remove(0);
+            let redelivered = take_one(&mut second).await;
             until_true("the first is fenced", TIMEOUT, || {
                 health.reason().is_some_and(|reason| reason.contains("group.instance.id"))
             })

@@ -18,7 +18,6 @@ use futures_util::future::try_join_all;
 use test_servers::services::kafka::{Group, Lag, Operator};
 pub(crate) use test_support::broker::ack;
 use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
-use tokio::time::{Instant, timeout_at};
 
 /// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);
@@ -275,16 +274,6 @@ pub(crate) async fn start_killable(
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
     let disconnect = move || route.disconnect();
     Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
-}
-
-/// Receives exactly `count` deliveries.
-pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<Vec<Delivery>, BoxError> {
-    let (mut taken, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
-    while taken.len() < count {
-        let batch = timeout_at(deadline, source.recv(count - taken.len())).await;
-        taken.extend(batch.map_err(|_| format!("received {} of {count} messages", taken.len()))??);
-    }
-    Ok(taken)
 }
 
 /// Receives until the source is idle.

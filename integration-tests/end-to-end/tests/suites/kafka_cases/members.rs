@@ -9,9 +9,10 @@ use aftercommit_end_to_end::test_consumer::{
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::ConsumerError;
 use aftercommit_kafka::{Assignor, Config};
+use test_support::broker::take_one;
 use tokio::time::timeout;
 
-use super::fixture::{Setup, ack, start, take};
+use super::fixture::{Setup, ack, start};
 use super::threads;
 use crate::support::TestResult;
 
@@ -77,11 +78,11 @@ async fn restart_of_a_static_member_moves_no_partition() -> TestResult {
     setup.until_members(2).await;
     setup.send(0, ["0"]).await?;
     setup.send(1, ["1"]).await?;
-    let of_one = take(&mut one, 1).await?.remove(0);
-    let of_two = take(&mut two, 1).await?.remove(0);
+    let of_one = take_one(&mut one).await;
+    let of_two = take_one(&mut two).await;
     two.close().await?;
     let mut two = setup.source(static_id("two")?).await?;
-    let redelivered = take(&mut two, 1).await?.remove(0);
+    let redelivered = take_one(&mut two).await;
     assert_eq!(id(&redelivered.message), id(&of_two.message), "the partition was not restored");
     assert_eq!(ack(redelivered).await?, Settled::Confirmed);
     assert_eq!(ack(of_one).await?, Settled::Confirmed, "the other member lost its partition");

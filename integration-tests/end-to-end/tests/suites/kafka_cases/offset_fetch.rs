@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_kafka::Assignor;
+use test_support::broker::{ack_each, take};
 
-use super::fixture::{Setup, ack, config_at, ids, take};
+use super::fixture::{Setup, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
@@ -25,9 +26,7 @@ async fn refused_fetch(assignor: Assignor) -> TestResult {
     setup.send(0, ids(0..5)).await?;
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
-    for delivery in take(&mut source, 10).await? {
-        ack(delivery).await?;
-    }
+    ack_each(take(&mut source, 10).await).await;
     assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     setup.until_no_lag().await;
     source.close().await?;
@@ -47,9 +46,7 @@ async fn lost_fetch(assignor: Assignor) -> TestResult {
     setup.until_assigned(3).await;
     proxy.cut.cancel();
     setup.send(2, ids(10..15)).await?;
-    for delivery in take(&mut source, 15).await? {
-        ack(delivery).await?;
-    }
+    ack_each(take(&mut source, 15).await).await;
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())

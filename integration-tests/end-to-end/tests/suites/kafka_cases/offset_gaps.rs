@@ -3,9 +3,10 @@
 use aftercommit_core::Settled;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
+use test_support::broker::{ack_confirmed, ack_each, take, take_one};
 use test_support::kafka::server::NODES;
 
-use super::fixture::{Setup, ack, ids, start, take, take_all};
+use super::fixture::{Setup, ack, ids, start, take_all};
 use super::python_client::{self, named, read, send, transaction};
 use crate::support::TestResult;
 
@@ -78,11 +79,9 @@ async fn aborted_transactions_are_not_delivered() -> TestResult {
     ];
     python_client::run(&setup, steps).await?;
     let mut source = setup.source(setup.config()).await?;
-    let taken = take(&mut source, 15).await?;
+    let taken = take(&mut source, 15).await;
     assert_eq!(taken.iter().map(|taken| id(&taken.message)).collect::<Vec<_>>(), ids(0..15));
-    for delivery in taken {
-        assert_eq!(ack(delivery).await?, Settled::Confirmed);
-    }
+    ack_confirmed(taken).await;
     assert!(take_all(&mut source).await?.is_empty());
     setup.until_no_lag().await;
     source.close().await?;
@@ -99,11 +98,9 @@ async fn commits_pass_trailing_transaction_markers() -> TestResult {
     ];
     python_client::run(&setup, steps).await?;
     let mut source = setup.source(setup.config()).await?;
-    let mut taken = take(&mut source, 3).await?;
+    let mut taken = take(&mut source, 3).await;
     let open = taken.remove(1);
-    for delivery in taken {
-        ack(delivery).await?;
-    }
+    ack_each(taken).await;
     assert!(take_all(&mut source).await?.is_empty());
     assert_eq!(setup.committed().await?[&0], 1, "committed past an unsettled message");
     assert_eq!(ack(open).await?, Settled::Confirmed);
@@ -120,7 +117,7 @@ async fn commits_pass_an_aborted_transaction_before_the_first_message() -> TestR
     assert!(take_all(&mut source).await?.is_empty());
     setup.until_no_lag().await;
     setup.send(0, ["next"]).await?;
-    assert_eq!(ack(take(&mut source, 1).await?.remove(0)).await?, Settled::Confirmed);
+    assert_eq!(ack(take_one(&mut source).await).await?, Settled::Confirmed);
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())

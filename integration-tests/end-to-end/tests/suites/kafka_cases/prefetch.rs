@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_end_to_end::test_consumer::id;
 use aftercommit_end_to_end::until::TIMEOUT;
+use test_support::broker::{take, take_one};
 use tokio::time::timeout;
 
-use super::fixture::{QUIET, Setup, ack, broker, take};
+use super::fixture::{QUIET, Setup, ack, broker};
 use crate::support::TestResult;
 
 trials! { "prefetch":
@@ -58,7 +59,7 @@ async fn unsettled_message_stalls_only_its_partition() -> TestResult {
     ack(open.unwrap()).await?;
     let mut left = 200 - stopped;
     while left > 0 {
-        let taken = take(&mut source, left.min(5)).await?;
+        let taken = take(&mut source, left.min(5)).await;
         left -= taken.len();
         settle(taken).await?;
     }
@@ -76,7 +77,7 @@ async fn partitions_take_turns_at_a_free_prefetch_slot() -> TestResult {
     let mut source = narrow(&setup).await?;
     let (mut fetched, mut turns) = (BTreeSet::new(), BTreeMap::<String, usize>::new());
     while turns.values().sum::<usize>() < 90 {
-        let delivery = take(&mut source, 1).await?.remove(0);
+        let delivery = take_one(&mut source).await;
         let partition = id(&delivery.message)[..1].to_owned();
         fetched.insert(partition.clone());
         // Counts only once every partition has been fetched.

@@ -7,9 +7,10 @@ use aftercommit_core::{SettleError, Settled};
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
+use test_support::broker::{ack_confirmed, ack_each, take};
 use tokio::sync::Semaphore;
 
-use super::fixture::{Setup, ack, ids, start, take};
+use super::fixture::{Setup, ack, ids, start};
 use crate::support::TestResult;
 
 trials! { "slow_handlers":
@@ -112,13 +113,11 @@ async fn settlement_after_a_revocation_is_not_committed() -> TestResult {
     setup.send(0, ids(0..10)).await?;
     let drain = Duration::from_millis(300);
     let mut late = setup.source(named(setup.shared(), "z").with_drain(drain)?).await?;
-    let mut taken = take(&mut late, 10).await?;
+    let mut taken = take(&mut late, 10).await;
     let held = taken.split_off(3);
-    for delivery in taken {
-        assert_eq!(ack(delivery).await?, Settled::Confirmed);
-    }
+    ack_confirmed(taken).await;
     let mut early = setup.source(named(setup.shared(), "a")).await?;
-    let first = take(&mut early, 7).await?;
+    let first = take(&mut early, 7).await;
     let at: Vec<_> = first.iter().map(|delivery| id(&delivery.message)).collect();
     assert_eq!(at, ids(3..10), "the next owner begins at the committed offset");
     for delivery in held {
@@ -132,11 +131,9 @@ async fn settlement_after_a_revocation_is_not_committed() -> TestResult {
     assert_eq!(ack(settled.next().unwrap()).await?, Settled::Confirmed);
     early.close().await?;
     drop(settled);
-    let redelivered = take(&mut late, 6).await?;
+    let redelivered = take(&mut late, 6).await;
     assert_eq!(redelivered.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(4..10));
-    for delivery in redelivered {
-        ack(delivery).await?;
-    }
+    ack_each(redelivered).await;
     setup.until_no_lag().await;
     late.close().await?;
     Ok(())

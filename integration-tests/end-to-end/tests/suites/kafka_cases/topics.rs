@@ -7,8 +7,9 @@ use aftercommit_core::{Broker, BrokerError, Settled};
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::Config;
+use test_support::broker::{ack_confirmed, take};
 
-use super::fixture::{SHORT_SESSION, Setup, ack, broker, ids, proxied_config, start, take, take_all};
+use super::fixture::{SHORT_SESSION, Setup, ack, broker, ids, proxied_config, start, take_all};
 use super::python_client;
 use crate::support::TestResult;
 
@@ -49,9 +50,7 @@ async fn recreated_between_runs(messages: usize) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..10)).await?;
     let mut source = setup.source(setup.config()).await?;
-    for delivery in take(&mut source, 10).await? {
-        assert_eq!(ack(delivery).await?, Settled::Confirmed);
-    }
+    ack_confirmed(take(&mut source, 10).await).await;
     source.close().await?;
     assert_eq!(setup.committed().await?[&0], 10);
     recreate(&setup).await?;
@@ -64,14 +63,12 @@ async fn recreated_between_runs(messages: usize) -> TestResult {
     .await;
     setup.send(0, ids(100..100 + messages)).await?;
     let mut source = setup.source(setup.config()).await?;
-    let found = take(&mut source, messages).await?;
+    let found = take(&mut source, messages).await;
     // After a missing-topic error the publisher retries messages individually, which may reorder them.
     let mut names: Vec<_> = found.iter().map(|found| id(&found.message)).collect();
     names.sort();
     assert_eq!(names, ids(100..100 + messages));
-    for delivery in found {
-        assert_eq!(ack(delivery).await?, Settled::Confirmed);
-    }
+    ack_confirmed(found).await;
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())
@@ -158,18 +155,16 @@ async fn deleted(before: i64, left: std::ops::Range<usize>) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..20)).await?;
     let mut source = setup.source(setup.config()).await?;
-    for delivery in take(&mut source, 20).await?.into_iter().take(5) {
+    for delivery in take(&mut source, 20).await.into_iter().take(5) {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
     source.close().await?;
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.delete_records(&topic, 0, before)).await?;
     let mut source = setup.source(setup.config()).await?;
-    let found = take(&mut source, left.len()).await?;
+    let found = take(&mut source, left.len()).await;
     assert_eq!(found.iter().map(|found| id(&found.message)).collect::<Vec<_>>(), ids(left));
-    for delivery in found {
-        assert_eq!(ack(delivery).await?, Settled::Confirmed);
-    }
+    ack_confirmed(found).await;
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())
