@@ -15,6 +15,7 @@ pub mod memory;
 pub mod message;
 #[cfg(feature = "model")]
 pub mod model;
+mod modules;
 pub mod proxy;
 #[cfg(feature = "pulsar")]
 pub mod pulsar;
@@ -29,3 +30,4 @@ pub mod sql;
 pub mod sqlqueue;
 #[cfg(feature = "suites")]
 pub mod suites;
+pub mod until;

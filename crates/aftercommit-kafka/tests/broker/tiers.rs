@@ -9,12 +9,14 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_kafka::{Assignor, Config, Start, connect};
+use test_support::broker::ack_each;
 use test_support::kafka::server::{NODES, Server, with_long_timeouts};
 use tokio::time::{Instant, timeout};
 
 use crate::logs;
 use crate::support::{
-    ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one, unique,
+    TIMEOUT, ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one,
+    unique, until,
 };
 
 const SHORT: Duration = Duration::from_millis(1500);
@@ -166,12 +168,7 @@ async fn check_member_crash(assignor: Assignor) {
         assert!(since.elapsed() >= wait, "delivered early, after {:?}: {early:?}", since.elapsed());
     }
     let mut source = second.source(&own).await.unwrap();
-    let joined = async {
-        while !is_balanced(&server, &own).await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), joined).await.expect("two members should get two partitions each");
+    until("two members with two partitions each", TIMEOUT, || is_balanced(&server, &own)).await;
     route.disconnect();
     drop(crashing);
     let mut received = BTreeSet::new();
@@ -224,9 +221,7 @@ async fn check_recreated_tier(assignor: Assignor) {
         }
     };
     defer(0..5).await;
-    for delivery in take(&mut source, 5).await {
-        ack(delivery).await.unwrap();
-    }
+    ack_each(take(&mut source, 5).await).await;
     let tier = broker.retry_copy(&own, Message::default(), SHORT).unwrap().destination.name;
     let deleted = tier.clone();
     server.operate(move |operator| operator.delete_topic(&deleted)).await.unwrap();

@@ -5,9 +5,10 @@ use aftercommit_core::{
 };
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
+use test_support::until::until;
 
 use crate::support::{
-    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, recv_one, send, text,
+    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send, take_one, text,
     unique,
 };
 use crate::{management, support};
@@ -18,28 +19,22 @@ fn refused(findings: &[Finding]) -> Vec<&Finding> {
 
 /// Repeats the check until the finding appears, because policies become visible late.
 async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
-    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
-    loop {
+    let poll = async || {
         let findings = queue.broker.check(&queue.subscription).await.unwrap();
-        if let Some(found) =
-            findings.iter().find(|found| found.severity == severity && found.what.contains(what))
-        {
-            return found.clone();
-        }
-        assert!(tokio::time::Instant::now() < deadline, "no {what:?} in {findings:?}");
-    }
+        let found = findings.iter().find(|found| found.severity == severity && found.what.contains(what));
+        found.cloned().ok_or_else(|| format!("{findings:?}"))
+    };
+    until(what, support::TIMEOUT, poll).await
 }
 
 /// The findings once the broker reports the policies of new queues, which it does with their statistics.
 async fn check_with_policies(broker: &dyn Broker, subscription: &Subscription) -> Vec<Finding> {
-    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
-    loop {
+    let poll = async || {
         let findings = broker.check(subscription).await.unwrap();
-        if findings.iter().all(|found| !found.what.contains("not visible yet")) {
-            return findings;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{findings:?}");
-    }
+        let are_visible = findings.iter().all(|found| !found.what.contains("not visible yet"));
+        if are_visible { Ok(findings) } else { Err(format!("{findings:?}")) }
+    };
+    until("the policies are visible", support::TIMEOUT, poll).await
 }
 
 #[tokio::test]
@@ -59,13 +54,13 @@ async fn declared_topology_passes_the_check_and_routes_messages() {
         send(&*publisher, to, Message::new("routed")).await.unwrap();
         send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
         let mut source = broker.source(&subscription).await.unwrap();
-        let delivery = recv_one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(delivery.message.origin.destination, exchange);
         assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("order.created"));
         assert_eq!(text(&delivery), "routed");
         ack(delivery).await.unwrap();
         let mut dead = broker.dead_letters(&subscription).await.unwrap();
-        assert_eq!(text(&recv_one(&mut dead).await), "dead");
+        assert_eq!(text(&take_one(&mut dead).await), "dead");
     }
 }
 
@@ -296,7 +291,7 @@ async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     let (publisher, sent) = (queue.broker.publisher().await.unwrap(), full_message());
     send(&*publisher, queue.destination(), sent.clone()).await.unwrap();
     let mut source = queue.source().await;
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     let original = preserved_fields(&delivery);
     let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
     let copy = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
@@ -304,7 +299,7 @@ async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     ack(delivery).await.unwrap();
     assert_no_delivery(&mut source).await;
 
-    let dead_letter = recv_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
+    let dead_letter = take_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
     assert_eq!(preserved_fields(&dead_letter), original);
     let Message { id, key, body, native, headers, .. } = &*dead_letter.message;
     assert_eq!((id, key, body), (&sent.id, &sent.key, &sent.body));

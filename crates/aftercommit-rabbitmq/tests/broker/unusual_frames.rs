@@ -2,9 +2,10 @@
 
 use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
+use test_support::broker::ack_each;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
-use crate::support::{Queue, ack, assert_no_delivery, recv_one, text};
+use crate::support::{Queue, ack, assert_no_delivery, take_one, text};
 
 fn nested(depth: usize) -> Vec<u8> {
     let mut value = entry(b"leaf", b'I', &7_u32.to_be_bytes());
@@ -57,7 +58,7 @@ async fn unusual_frames_are_delivered_without_losing_the_subscription() {
         .unwrap();
         let mut deliveries = Vec::new();
         for _ in 0..=count {
-            let delivery = recv_one(&mut source).await;
+            let delivery = take_one(&mut source).await;
             assert_eq!(delivery.redelivered, Redelivered::No, "the subscription was lost at {delivery:?}");
             deliveries.push(delivery);
         }
@@ -73,9 +74,7 @@ async fn unusual_frames_are_delivered_without_losing_the_subscription() {
         assert!(matches!(message(5).headers.get(""), Some(HeaderValue::Table(_))));
         assert!(matches!(message(8).headers.get("huge"), Some(HeaderValue::I64(-1))));
         assert_eq!(message(11).headers.get(""), Some(&HeaderValue::Null));
-        for delivery in deliveries {
-            ack(delivery).await.unwrap();
-        }
+        ack_each(deliveries).await;
         assert_no_delivery(&mut source).await;
     }
 }
@@ -93,7 +92,7 @@ async fn message_with_a_non_utf8_routing_key_is_delivered() {
     })
     .await
     .unwrap();
-    let delivery = recv_one(&mut source).await;
+    let delivery = take_one(&mut source).await;
     assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("a.?"));
     ack(delivery).await.unwrap();
 }

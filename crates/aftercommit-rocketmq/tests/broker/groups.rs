@@ -3,10 +3,11 @@
 use aftercommit_core::{Message, Order};
 use serde_json::json;
 use test_servers::services::rocketmq::NodeOptions;
+use test_support::broker::until_up;
 
 use crate::support::{
-    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url,
-    subscription, until,
+    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, send, shared_url, subscription,
+    take_one, until,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +56,7 @@ async fn orderly_group_with_unread_redeliveries_is_refused_until_fixed() {
     let (topic, group) = (&subscription.source, format!("{}--billing", subscription.source));
     send(&*broker, &subscription, Message::new("released")).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    drop(recv_one(&mut source).await);
+    drop(take_one(&mut source).await);
     source.close().await.unwrap();
     let health_source = broker.source(&subscription).await.unwrap();
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {group} -o true -r 1000"));
@@ -75,7 +76,7 @@ async fn orderly_group_with_unread_redeliveries_is_refused_until_fixed() {
     source.close().await.unwrap();
     mqadmin(commands[1]);
     until("a start", TIMEOUT, async || broker.source(&subscription).await.is_ok()).await;
-    until("ready", TIMEOUT, async || health_source.health().is_up()).await;
+    until_up(&health_source.health()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

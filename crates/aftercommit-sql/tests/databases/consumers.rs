@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::identity::position;
 use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
+use test_support::suites::{AnySession, AnyStore};
+use test_support::until::until_true;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, Store, billing};
@@ -20,10 +21,10 @@ on_each_database!(
     ],
 );
 
-fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
+fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<AnyStore> {
     Consumer::new(
-        database.store.clone(),
-        handler_fn(|_: &mut S::Connection, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
+        AnyStore::full(database.store.clone()),
+        handler_fn(|_: &mut AnySession, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
     )
 }
 
@@ -36,13 +37,7 @@ async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message
 /// Waits for `total` outcomes, and returns how many were applied and how many were duplicates.
 async fn outcomes(running: &Running, total: u64) -> [u64; 2] {
     let counts = || [Outcome::Applied, Outcome::Duplicate].map(|outcome| running.counts().get(outcome));
-    let wait = async {
-        let mut pacer = Pacer::start();
-        while counts().iter().sum::<u64>() < total {
-            pacer.pause().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.unwrap();
+    until_true("the outcomes", Duration::from_secs(30), || counts().iter().sum::<u64>() >= total).await;
     counts()
 }
 
@@ -102,8 +97,10 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
             Ok(Handled::Applied)
         })
     });
-    let running =
-        Consumer::leased(database.store.clone(), handler).start(broker, subscription).await.unwrap();
+    let running = Consumer::leased(AnyStore::full(database.store.clone()), handler)
+        .start(broker, subscription)
+        .await
+        .unwrap();
     assert_eq!(outcomes(&running, 2).await, [2, 0]);
     assert_eq!(*calls.lock().unwrap(), ["1", "1", "2"]);
     running.until(async {}).await.unwrap();

@@ -8,7 +8,7 @@ use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::store::ClaimHeld;
-use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, Session, StoreError};
+use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, SequenceStore, Session, StoreError};
 use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
@@ -32,24 +32,19 @@ macro_rules! on_each_database {
         }
     };
     ($($test:ident),+ $(,)?) => {
-        on_each_database!(@ postgres: $($test),+);
-        on_each_database!(@ mysql: $($test),+);
-        on_each_database!(@ mariadb: $($test),+);
-        on_each_database!(@ sqlite: $($test),+);
-    };
-    (@ $module:ident: $($test:ident),+) => {
-        mod $module {
-            $(#[tokio::test]
-            async fn $test() {
-                let database = $crate::database::Database::$module().await;
-                super::$test(&database).await;
-                database.remove().await;
-            })+
-        }
+        test_support::test_modules!(#[tokio::test] [$($test),+] in {
+            postgres: $crate::database::Database::postgres().await,
+            mysql: $crate::database::Database::mysql().await,
+            mariadb: $crate::database::Database::mariadb().await,
+            sqlite: $crate::database::Database::sqlite().await,
+        } |test, database| {
+            test(&database).await;
+            database.remove().await;
+        });
     };
 }
 
-pub(crate) trait Store: LeaseStore + InboxAdmin {
+pub(crate) trait Store: LeaseStore + SequenceStore + InboxAdmin {
     async fn edit(&self, edit: Edit);
 
     /// Renames a column, so that storing a message fails, or restores it. Returns `false` if the store has no schema.
@@ -83,7 +78,7 @@ impl<S: SqlStore> Store for S {
     }
 }
 
-pub(crate) trait SqlStore: LeaseStore + InboxAdmin {
+pub(crate) trait SqlStore: LeaseStore + SequenceStore + InboxAdmin {
     const USES_XA: bool = false;
 
     /// Runs SQL that writes; `{s}` qualifies a table.

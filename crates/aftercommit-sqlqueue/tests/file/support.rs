@@ -3,14 +3,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, SettleError, Settled,
-    Source, Subscription,
+    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, Source, Subscription,
 };
 use aftercommit_sqlqueue::{Config, Depth, SqlQueue};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+pub(crate) use test_support::broker::{ack, take_one, until_up};
+use test_support::until::until;
 
 /// How long anything may take before a test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,46 +82,15 @@ impl Fixture {
     }
 }
 
-pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
-    batch.into_iter().next().unwrap()
-}
-
-#[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
-}
-
 pub(crate) fn body(delivery: &Delivery) -> &[u8] {
     delivery.message.body.as_deref().unwrap_or_default()
 }
 
-/// Waits until a source is up, or fails with its last health reason.
-pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
-    let end = Instant::now() + TIMEOUT;
-    while let Some(reason) = health.reason() {
-        assert!(Instant::now() < end, "still down after {TIMEOUT:?}: {reason}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
-pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Waits until the queue has this depth.
 pub(crate) async fn until_depth(fixture: &Fixture, condition: impl Fn(Depth) -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    loop {
+    let poll = async || {
         let depth = fixture.queue.depth("orders").await.unwrap();
-        if condition(depth) {
-            return;
-        }
-        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} at {depth:?}");
-        sleep(Duration::from_millis(10)).await;
-    }
+        if condition(depth) { Ok(()) } else { Err(format!("{depth:?}")) }
+    };
+    until("the depth", TIMEOUT, poll).await;
 }

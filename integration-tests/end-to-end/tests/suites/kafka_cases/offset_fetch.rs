@@ -6,32 +6,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_kafka::Assignor;
+use test_support::broker::{ack_each, take};
 
-use super::fixture::{Setup, ack, config_at, ids, take};
+use super::fixture::{Setup, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
 trials! { "offset_fetch":
-    refused_offset_fetch_is_retried_range,
-    refused_offset_fetch_is_retried_cooperative,
-    offset_fetch_lost_during_a_rebalance_is_retried_range,
-    offset_fetch_lost_during_a_rebalance_is_retried_cooperative,
-}
-
-async fn refused_offset_fetch_is_retried_range() -> TestResult {
-    refused_fetch(Assignor::Range).await
-}
-
-async fn refused_offset_fetch_is_retried_cooperative() -> TestResult {
-    refused_fetch(Assignor::CooperativeSticky).await
-}
-
-async fn offset_fetch_lost_during_a_rebalance_is_retried_range() -> TestResult {
-    lost_fetch(Assignor::Range).await
-}
-
-async fn offset_fetch_lost_during_a_rebalance_is_retried_cooperative() -> TestResult {
-    lost_fetch(Assignor::CooperativeSticky).await
+    refused_offset_fetch_is_retried_range = refused_fetch(Assignor::Range),
+    refused_offset_fetch_is_retried_cooperative = refused_fetch(Assignor::CooperativeSticky),
+    offset_fetch_lost_during_a_rebalance_is_retried_range = lost_fetch(Assignor::Range),
+    offset_fetch_lost_during_a_rebalance_is_retried_cooperative = lost_fetch(Assignor::CooperativeSticky),
 }
 
 async fn refused_fetch(assignor: Assignor) -> TestResult {
@@ -41,9 +26,7 @@ async fn refused_fetch(assignor: Assignor) -> TestResult {
     setup.send(0, ids(0..5)).await?;
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
-    for delivery in take(&mut source, 10).await? {
-        ack(delivery).await?;
-    }
+    ack_each(take(&mut source, 10).await).await;
     assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     setup.until_no_lag().await;
     source.close().await?;
@@ -63,9 +46,7 @@ async fn lost_fetch(assignor: Assignor) -> TestResult {
     setup.until_assigned(3).await;
     proxy.cut.cancel();
     setup.send(2, ids(10..15)).await?;
-    for delivery in take(&mut source, 15).await? {
-        ack(delivery).await?;
-    }
+    ack_each(take(&mut source, 15).await).await;
     setup.until_no_lag().await;
     source.close().await?;
     Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
-use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq};
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start, start_killable};
@@ -12,25 +12,13 @@ use super::python_client::{self, message, named, send, send_batches, send_chunks
 use crate::support::TestResult;
 
 trials! { "batches":
-    crash_after_the_first_commit_of_10_loses_none_of_the_others,
-    crash_after_the_first_commit_of_100_loses_none_of_the_others,
-    crash_after_the_first_commit_of_1000_loses_none_of_the_others,
+    crash_after_the_first_commit_of_10_loses_none_of_the_others = crash(10, "ZLib"),
+    crash_after_the_first_commit_of_100_loses_none_of_the_others = crash(100, "LZ4"),
+    crash_after_the_first_commit_of_1000_loses_none_of_the_others = crash(1000, "ZSTD"),
     chunked_message_is_retried_and_applied_once,
 }
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
-
-async fn crash_after_the_first_commit_of_10_loses_none_of_the_others() -> TestResult {
-    crash(10, "ZLib").await
-}
-
-async fn crash_after_the_first_commit_of_100_loses_none_of_the_others() -> TestResult {
-    crash(100, "LZ4").await
-}
-
-async fn crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> TestResult {
-    crash(1000, "ZSTD").await
-}
 
 async fn crash(size: usize, compression: &str) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(None).await?), database().await?);
@@ -44,10 +32,7 @@ async fn crash(size: usize, compression: &str) -> TestResult {
     let member = start_killable(&setup, |config| config, &database, &first, ONE_BY_ONE).await?;
     database.expect_one_effect_each(&all[..1], TIMEOUT).await;
     // Kill it while it handles the second message.
-    until("the second handler call starts", TIMEOUT, || async {
-        if first.count() == 2 { Ok(()) } else { Err(format!("{} calls", first.count())) }
-    })
-    .await;
+    until_eq("the second handler call starts", TIMEOUT, || async { first.count() }, 2).await;
     member.kill();
     setup.until_entries(1).await;
     let second = TestHandler::new(|_| Step::Apply);
