@@ -33,7 +33,7 @@ use tokio::runtime::Runtime;
 use self::case::Case;
 use self::context::TestContext;
 use crate::broker::{Ability, BrokerFixture};
-use crate::trial::{self, Trial};
+use crate::trial::{self, Absent, Trial};
 
 /// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<B: InboxFixture>(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<B>) -> Vec<Trial> {
@@ -69,6 +69,8 @@ fn bind_all<B: InboxFixture>(
     broker: &Arc<dyn BrokerFixture>,
     inbox_fixture: &Arc<B>,
 ) -> Vec<Trial> {
+    let needed = (failures == FailureStorage::Broker).then_some(Ability::FailuresAtBroker);
+    let absent = broker.absent().into_iter().find(|(ability, _)| Some(*ability) == needed);
     let bind = |case: Case<TestContext<B::Store>>| {
         // High volumes would share their timeout with every test beside them.
         let alone = case.test.needs.contains(&Ability::Restart) || case.test.name.contains("::ten_thousand_");
@@ -85,7 +87,13 @@ fn bind_all<B: InboxFixture>(
                 database.tear_down().await
             }
         });
-        if alone { trial.alone() } else { trial }
+        match absent {
+            Some((ability, reason)) => {
+                trial.without(Absent { what: format!("{ability:?}"), reason: reason.to_owned() })
+            }
+            None if alone => trial.alone(),
+            None => trial,
+        }
     };
     cases.into_iter().map(bind).collect()
 }

@@ -15,12 +15,17 @@ use crate::source_state::SourceState;
 use crate::subscription::{ConfigError, Subscription};
 use crate::target::BrokerIdentity;
 
+/// What [`Broker::dead_letter`] names by default. Unlike a new method, this passes through wrappers written for earlier releases.
+const NO_DEAD_LETTERS: &str = "(no dead-letter destination)";
+
 /// A connection to a message broker. Each broker crate returns one from its `connect(config)` function.
 ///
 /// # Contract
 /// - No method settles or publishes a message.
 /// - [`check`](Self::check) is read-only and may be called at any time.
 /// - Opening a source never creates topology. Only [`declare`](Self::declare) or the operator does.
+/// - A broker implements all of [`again`](Self::again), [`dead_letter`](Self::dead_letter) and [`dead_letters`](Self::dead_letters),
+///   or none. Without them, its consumers must keep their [failures in the database](Subscription::failures_in_database).
 #[async_trait]
 pub trait Broker: Send + Sync {
     /// The broker's name, as used in logs and the `product` metric label.
@@ -118,16 +123,23 @@ pub trait Broker: Send + Sync {
     ///
     /// `after` is either a delay of the subscription's retry policy, which selects a retry tier, or zero for a replay.
     /// Returns `None` if the broker has no tiers because it delays released messages itself
-    /// ([`Delay::Native`](crate::Delay::Native)), but never for a zero delay.
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing>;
+    /// ([`Delay::Native`](crate::Delay::Native)), but never for a zero delay. The default always returns `None`.
+    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+        let _ = (subscription, message, after);
+        None
+    }
 
     /// Returns the copy that retries or replays a message. This is the name for callers: a broker implements [`again`](Self::again).
     fn retry_copy(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
         self.again(subscription, message, after)
     }
 
-    /// Returns the dead-letter destination of this subscription's consumer.
-    fn dead_letter(&self, subscription: &Subscription) -> Destination;
+    /// Returns the dead-letter destination of this subscription's consumer. The default is a placeholder, which
+    /// [`check_failure_storage`] refuses.
+    fn dead_letter(&self, subscription: &Subscription) -> Destination {
+        let _ = subscription;
+        Destination::new(NO_DEAD_LETTERS)
+    }
 
     /// Opens this consumer's dead letters as a source. A dead letter is removed only by acknowledging it; to inspect
     /// one, receive and release it.
@@ -136,11 +148,16 @@ pub trait Broker: Send + Sync {
     /// another waits, either in this call or in [`Source::recv`].
     ///
     /// # Errors
-    /// As [`source`](Self::source).
+    /// As [`source`](Self::source). The default returns [`BrokerError::Topology`].
     ///
     /// # Cancel safety
     /// As [`source`](Self::source).
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
+    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        let place = format!("the dead letters of {}", subscription.consumer);
+        let reason =
+            format!("{} keeps none; read them from the database with StoredFailures", self.product());
+        Err(BrokerError::Topology { place, reason, source: None })
+    }
 
     /// Counts the messages in the source that the subscription's consumer has yet to handle. Retries that wait for their
     /// delay are left out, and deliveries in flight may be. Returns `None`, as by default, if the broker cannot tell.
@@ -219,6 +236,22 @@ pub trait Broker: Send + Sync {
         let reason = format!("{} cannot move a consumer's position", self.product());
         Err(ConfigError::Invalid { what: "the start position", reason }.into())
     }
+}
+
+/// Checks that a broker can keep the retries and dead letters that a subscription leaves to it. A consumer calls this at startup.
+///
+/// # Errors
+/// [`ConfigError::Invalid`] if the subscription has failures at the broker, and that does not implement [`Broker::dead_letter`].
+pub fn check_failure_storage(broker: &dyn Broker, subscription: &Subscription) -> Result<(), ConfigError> {
+    if !subscription.has_failures_at_broker() || broker.dead_letter(subscription).name != NO_DEAD_LETTERS {
+        return Ok(());
+    }
+    let reason = format!(
+        "{} keeps its failures at the broker, but {} cannot store retries or dead letters; add Subscription::failures_in_database",
+        subscription.name(),
+        broker.product()
+    );
+    Err(ConfigError::Invalid { what: "the failure storage", reason })
 }
 
 /// The severity of a [`Finding`].

@@ -51,6 +51,8 @@ pub enum Ability {
     RemovedRoute,
     /// A source can have a limit that drops messages ([`BrokerSandbox::limit`]).
     DroppingLimit,
+    /// The broker keeps retries and dead letters ([`Broker::dead_letter`](aftercommit_core::Broker::dead_letter)).
+    FailuresAtBroker,
 }
 
 impl Ability {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::{Arc, Once};
 
+use aftercommit_core::broker::check_failure_storage;
 use aftercommit_core::{Broker, ConfigError, Fault, Subscription};
 
 use crate::consumer::Consumer;
@@ -119,6 +120,7 @@ async fn start<S: InboxStore>(
     mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
     check_distinct(&subscriptions)?;
+    subscriptions.iter().try_for_each(|subscription| check_failure_storage(&*broker, subscription))?;
     consumer
         .settings
         .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));

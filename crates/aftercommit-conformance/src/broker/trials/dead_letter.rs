@@ -13,11 +13,11 @@ use crate::case::cases;
 use crate::trial::skip;
 
 cases! { "dead_letter":
-    dead_letter_is_read_back_unchanged,
-    releasing_a_dead_letter_keeps_it,
-    acknowledging_a_dead_letter_removes_it,
-    backlog_is_drained_only_after_the_last_dead_letter,
-    consumers_have_separate_dead_letters [Copies],
+    dead_letter_is_read_back_unchanged [FailuresAtBroker],
+    releasing_a_dead_letter_keeps_it [FailuresAtBroker],
+    acknowledging_a_dead_letter_removes_it [FailuresAtBroker],
+    backlog_is_drained_only_after_the_last_dead_letter [FailuresAtBroker],
+    consumers_have_separate_dead_letters [Copies, FailuresAtBroker],
 }
 
 fn dead_letter(ctx: &TestContext, message: &Message) -> Outgoing {

@@ -8,12 +8,13 @@ use aftercommit_core::{BrokerError, Message, Outgoing, RetryPolicy, Severity};
 
 use super::settle::receive_when_due;
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::fixture::Ability;
 use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
 cases! { "read_only":
     only_the_source_is_created_and_required,
-    existing_tiers_are_drained,
+    existing_tiers_are_drained [FailuresAtBroker],
 }
 
 /// Longer than some brokers' tiers allow.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::fixture::Ability;
 use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
 cases! { "reopen":
     graceful_shutdowns_lose_repeat_and_reorder_nothing,
     crashes_lose_and_reorder_nothing,
-    reading_dead_letters_destroys_none,
+    reading_dead_letters_destroys_none [FailuresAtBroker],
 }
 
 const STARTS: usize = 5;

@@ -14,8 +14,8 @@ use crate::case::cases;
 use crate::trial::skip;
 
 cases! { "retry_copy":
-    immediate_copy_reaches_only_its_consumer [Copies],
-    delayed_copy_reaches_only_its_consumer_after_the_delay [Copies],
+    immediate_copy_reaches_only_its_consumer [Copies, FailuresAtBroker],
+    delayed_copy_reaches_only_its_consumer_after_the_delay [Copies, FailuresAtBroker],
 }
 
 async fn immediate_copy_reaches_only_its_consumer(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {

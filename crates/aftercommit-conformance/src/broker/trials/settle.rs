@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::broker::check_failure_storage;
 use aftercommit_core::{
     BoxError, Delivery, Hint, Message, Redelivered, Redelivery, SettleError, Settled, Source,
 };
@@ -110,6 +111,10 @@ async fn releases_do_not_count_towards_a_delivery_limit(sandbox: Arc<dyn BrokerS
     let delivery = ctx.take_one(&mut source).await?;
     ack(delivery).await?;
     ctx.close_with(source, 0).await?;
+    let has_dead_letters = check_failure_storage(&*ctx.broker, &ctx.subscription).is_ok();
+    if !has_dead_letters {
+        return Ok(());
+    }
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
     ctx.expect_no_delivery(&mut dead_letters).await
 }

@@ -11,8 +11,8 @@ use crate::inbox::context::{TestConsumer, TestContext, TestResult, ensure, ids, 
 use crate::inbox::probe::{Probe, Step};
 
 cases! { "switch" where InboxStore:
-    retries_and_replays_at_the_broker_are_drained,
-    rolling_deploy_loses_nothing [SharedSource],
+    retries_and_replays_at_the_broker_are_drained [FailuresAtBroker],
+    rolling_deploy_loses_nothing [SharedSource, FailuresAtBroker],
 }
 
 /// Declares and starts the deployment from before the switch.
