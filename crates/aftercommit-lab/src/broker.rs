@@ -13,10 +13,10 @@ mod sqlqueue;
 
 use async_trait::async_trait;
 
-use crate::LabError;
 use crate::context::RunContext;
 use crate::program::Component;
 use crate::resource::Resource;
+use crate::{LabError, urls};
 
 /// Administers a run's queue without consuming from it.
 #[async_trait]
@@ -46,34 +46,50 @@ pub(crate) struct QueueState {
     pub(crate) held: bool,
 }
 
-/// The client library for a broker or database, with its digest.
-pub(crate) fn client(product: &str) -> Component {
-    match product {
-        "rabbitmq" => Component::client(env!("AFTERCOMMIT_LAB_LAPIN"), env!("AFTERCOMMIT_LAB_LAPIN_SHA256")),
-        #[cfg(feature = "kafka")]
-        "kafka" => {
-            let (_, library) = rdkafka::util::get_rdkafka_version();
-            let version = format!("{} with librdkafka {library}", env!("AFTERCOMMIT_LAB_RDKAFKA"));
-            Component::client(&version, env!("AFTERCOMMIT_LAB_RDKAFKA_SHA256"))
+/// Defines the lookups from one table. `client` is a variable from `build.rs`, and `url` sets a run's own values of the `reserved` keys.
+macro_rules! brokers {
+    ($($name:literal => $admin:ty { client: $client:literal $(, url: $url:path, reserved: $keys:expr)? },)+) => {
+        pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabError> {
+            match ctx.product.as_str() {
+                $(#[cfg(feature = $name)] $name => Ok(Box::new(<$admin>::open(ctx).await?)),)+
+                other => Err(LabError::Usage(format!("the lab does not support the broker {other:?}"))),
+            }
         }
-        "pulsar" => Component::client(env!("AFTERCOMMIT_LAB_PULSAR"), env!("AFTERCOMMIT_LAB_PULSAR_SHA256")),
-        "rocketmq" => Component::client(env!("AFTERCOMMIT_LAB_TONIC"), env!("AFTERCOMMIT_LAB_TONIC_SHA256")),
-        _ => Component::client(env!("AFTERCOMMIT_LAB_SQLX"), env!("AFTERCOMMIT_LAB_SQLX_SHA256")),
-    }
+
+        /// The client library for a broker or database, with its digest.
+        pub(crate) fn client(product: &str) -> Component {
+            let client = match product {
+                $($name => Component::client(env!($client), env!(concat!($client, "_SHA256"))),)+
+                _ => Component::client(env!("AFTERCOMMIT_LAB_SQLX"), env!("AFTERCOMMIT_LAB_SQLX_SHA256")),
+            };
+            #[cfg(feature = "kafka")]
+            if product == "kafka" {
+                let (_, library) = rdkafka::util::get_rdkafka_version();
+                return Component { version: format!("{} with librdkafka {library}", client.version), ..client };
+            }
+            client
+        }
+
+        pub(crate) fn run_url(product: &str, url: &str, partitions: u32) -> String {
+            match product { $($($name => $url(url, partitions),)?)+ _ => url.to_owned() }
+        }
+
+        pub(crate) fn reserved_keys(product: &str) -> &'static [&'static str] {
+            match product { $($($name => &$keys,)?)+ _ => &[] }
+        }
+    };
 }
 
-pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabError> {
-    match ctx.product.as_str() {
-        #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => Ok(Box::new(rabbitmq::Rabbit::open(ctx).await?)),
-        #[cfg(feature = "kafka")]
-        "kafka" => Ok(Box::new(kafka::Kafka::open(ctx).await?)),
-        #[cfg(feature = "pulsar")]
-        "pulsar" => Ok(Box::new(pulsar::Pulsar::open(ctx).await?)),
-        #[cfg(feature = "rocketmq")]
-        "rocketmq" => Ok(Box::new(rocketmq::RocketMq::open(ctx).await?)),
-        #[cfg(feature = "sqlqueue")]
-        "sqlqueue" => Ok(Box::new(sqlqueue::File::open(ctx).await?)),
-        other => Err(LabError::Usage(format!("the lab does not support the broker {other:?}"))),
-    }
+brokers! {
+    "sqlqueue" => sqlqueue::File { client: "AFTERCOMMIT_LAB_SQLX" },
+    "rabbitmq" => rabbitmq::Rabbit { client: "AFTERCOMMIT_LAB_LAPIN" },
+    "kafka" => kafka::Kafka {
+        client: "AFTERCOMMIT_LAB_RDKAFKA", url: urls::kafka_run_url, reserved: ["group", "group_instance_id", "partitions", "start"]
+    },
+    "pulsar" => pulsar::Pulsar {
+        client: "AFTERCOMMIT_LAB_PULSAR", url: urls::pulsar_run_url, reserved: ["subscription", "partitions"]
+    },
+    "rocketmq" => rocketmq::RocketMq {
+        client: "AFTERCOMMIT_LAB_TONIC", url: urls::rocketmq_run_url, reserved: ["group", "fifo", "queues", "tags"]
+    },
 }

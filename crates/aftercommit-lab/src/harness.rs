@@ -60,17 +60,13 @@ impl<'a> Harness<'a> {
             "sqlite" => format!("sqlite:{}", files.in_url("inventory.db")?),
             _ => config.database,
         };
+        let url = broker::run_url(product, &config.broker, config.partitions);
         let broker = match product {
             // A crashed consumer's messages are redelivered after one second.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
-            // Its consumers overlap, and static members with one id would fence each other.
-            "kafka" if config.lab == Experiment::LEASE_TAKEOVER => {
-                urls::kafka_run_url(&config.broker, config.partitions)
-            }
-            "kafka" => urls::kafka_run_url(&config.broker, config.partitions) + urls::STATIC_MEMBER,
-            "pulsar" => urls::pulsar_run_url(&config.broker, config.partitions),
-            "rocketmq" => urls::rocketmq_run_url(&config.broker, config.partitions),
-            _ => config.broker,
+            // The consumers of a lease takeover overlap, and static members with one id would fence each other.
+            "kafka" if config.lab != Experiment::LEASE_TAKEOVER => url + urls::STATIC_MEMBER,
+            _ => url,
         };
         let ctx = RunContext {
             lab: config.lab.to_owned(),

@@ -7,6 +7,7 @@ use aftercommit::kafka::internal::setting;
 use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
+use crate::broker::reserved_keys;
 
 /// Validates a broker URL for a run, and returns the broker's name.
 ///
@@ -28,16 +29,6 @@ pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
 /// As for [`broker_of`].
 pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
     Ok(check_broker_url(url)?)
-}
-
-/// The URL keys that a run sets itself, because it has its own topic and group or subscription.
-fn reserved_keys(product: &str) -> &'static [&'static str] {
-    match product {
-        "kafka" => &["group", "group_instance_id", "partitions", "start"],
-        "pulsar" => &["subscription", "partitions"],
-        "rocketmq" => &["group", "fifo", "queues", "tags"],
-        _ => &[],
-    }
 }
 
 fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Broker, BrokerError, ConfigError};
+use aftercommit_core::{BoxFuture, Broker, BrokerError};
 
 /// A kind of broker that a URL can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,51 +21,42 @@ pub struct Product {
     pub routes: bool,
 }
 
-/// Every broker that a URL can select, including those that this build lacks.
-pub const PRODUCTS: &[Product] = &[
-    Product {
-        name: "rabbitmq",
-        schemes: &["amqp", "amqps"],
-        feature: "rabbitmq",
-        compiled: cfg!(feature = "rabbitmq"),
-        routes: true,
-    },
-    Product {
-        name: "kafka",
-        schemes: &["kafka", "kafkas"],
-        feature: "kafka",
-        compiled: cfg!(feature = "kafka"),
-        routes: false,
-    },
-    Product {
-        name: "pulsar",
-        schemes: &["pulsar", "pulsar+ssl"],
-        feature: "pulsar",
-        compiled: cfg!(feature = "pulsar"),
-        routes: false,
-    },
-    Product {
-        name: "sqlqueue",
-        schemes: &["sqlqueue"],
-        feature: "sqlqueue",
-        compiled: cfg!(feature = "sqlqueue"),
-        routes: true,
-    },
-    Product {
-        name: "memory",
-        schemes: &["memory"],
-        feature: "memory",
-        compiled: cfg!(feature = "memory"),
-        routes: true,
-    },
-    Product {
-        name: "rocketmq",
-        schemes: &["rocketmq", "rocketmqs"],
-        feature: "rocketmq",
-        compiled: cfg!(feature = "rocketmq"),
-        routes: false,
-    },
-];
+/// A connection attempt, which does nothing until it is awaited.
+type Connecting = BoxFuture<'static, Result<Arc<dyn Broker>, BrokerError>>;
+
+/// Defines [`PRODUCTS`] and `prepare` from one table. A broker's feature has its name, and its module has `Config::new` and `connect`.
+macro_rules! products {
+    ($($name:literal => $module:ident { schemes: $schemes:expr, routes: $routes:literal },)+) => {
+        /// Every broker that a URL can select, including those that this build lacks.
+        pub const PRODUCTS: &[Product] = &[$(
+            Product { name: $name, schemes: &$schemes, feature: $name, compiled: cfg!(feature = $name), routes: $routes }
+        ),+];
+
+        /// Parses the URL's settings.
+        #[allow(unused_variables, reason = "a build without a broker reads no URL")]
+        fn prepare(product: &Product, url: &str) -> Result<Connecting, ConnectError> {
+            match product.name {
+                $(
+                    #[cfg(feature = $name)]
+                    $name => {
+                        let config = $module::Config::new(url).map_err(BrokerError::from)?;
+                        Ok(Box::pin($module::connect(config)))
+                    }
+                )+
+                _ => Err(ConnectError::NotCompiled { product: product.name, feature: product.feature }),
+            }
+        }
+    };
+}
+
+products! {
+    "rabbitmq" => aftercommit_rabbitmq { schemes: ["amqp", "amqps"], routes: true },
+    "kafka" => aftercommit_kafka { schemes: ["kafka", "kafkas"], routes: false },
+    "pulsar" => aftercommit_pulsar { schemes: ["pulsar", "pulsar+ssl"], routes: false },
+    "sqlqueue" => aftercommit_sqlqueue { schemes: ["sqlqueue"], routes: true },
+    "memory" => memory { schemes: ["memory"], routes: true },
+    "rocketmq" => aftercommit_rocketmq { schemes: ["rocketmq", "rocketmqs"], routes: false },
+}
 
 /// An error from [`connect`] or [`product_of`]. It never contains a password.
 #[derive(Debug, thiserror::Error)]
@@ -125,22 +116,7 @@ pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
     if product.name != "sqlqueue" && has_unencoded_password(rest) {
         return Err(ConnectError::Unencoded { product: product.name });
     }
-    let settings: Result<(), ConfigError> = match product.name {
-        #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => aftercommit_rabbitmq::Config::new(url).map(drop),
-        #[cfg(feature = "kafka")]
-        "kafka" => aftercommit_kafka::Config::new(url).map(drop),
-        #[cfg(feature = "pulsar")]
-        "pulsar" => aftercommit_pulsar::Config::new(url).map(drop),
-        #[cfg(feature = "rocketmq")]
-        "rocketmq" => aftercommit_rocketmq::Config::new(url).map(drop),
-        #[cfg(feature = "sqlqueue")]
-        "sqlqueue" => aftercommit_sqlqueue::Config::new(url).map(drop),
-        #[cfg(feature = "memory")]
-        "memory" => check_memory_url(rest),
-        _ => Ok(()),
-    };
-    settings.map_err(BrokerError::from)?;
+    drop(prepare(product, url)?);
     Ok(product)
 }
 
@@ -151,13 +127,29 @@ fn has_unencoded_password(rest: &str) -> bool {
     !host.contains('@') && tail.contains('@')
 }
 
+/// The in-memory broker has no URL of its own.
 #[cfg(feature = "memory")]
-fn check_memory_url(rest: &str) -> Result<(), ConfigError> {
-    if rest.is_empty() {
-        return Ok(());
+mod memory {
+    use aftercommit_core::ConfigError;
+    use aftercommit_memory::{Settings, Time};
+
+    use super::{Arc, Broker, BrokerError};
+
+    pub(super) struct Config(Settings);
+
+    impl Config {
+        pub(super) fn new(url: &str) -> Result<Self, ConfigError> {
+            if url == "memory:" {
+                return Ok(Self(Settings { time: Time::Real, ..Settings::default() }));
+            }
+            let reason = "it takes no settings; write `memory:` alone".to_owned();
+            Err(ConfigError::Invalid { what: "the in-memory broker URL", reason })
+        }
     }
-    let reason = "it takes no settings; write `memory:` alone".to_owned();
-    Err(ConfigError::Invalid { what: "the in-memory broker URL", reason })
+
+    pub(super) async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
+        Ok(Arc::new(aftercommit_memory::connect(config.0).await?))
+    }
 }
 
 /// Connects to the broker that a URL selects.
@@ -184,41 +176,8 @@ fn check_memory_url(rest: &str) -> Result<(), ConfigError> {
 /// # Cancel safety
 /// Cancel safe: dropping the future leaves no connection open.
 pub async fn connect(url: &str) -> Result<Arc<dyn Broker>, ConnectError> {
-    let product = product_of(url)?;
-    match product.name {
-        #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => {
-            let config = aftercommit_rabbitmq::Config::new(url).map_err(BrokerError::from)?;
-            Ok(aftercommit_rabbitmq::connect(config).await?)
-        }
-        #[cfg(feature = "kafka")]
-        "kafka" => {
-            let config = aftercommit_kafka::Config::new(url).map_err(BrokerError::from)?;
-            Ok(aftercommit_kafka::connect(config).await?)
-        }
-        #[cfg(feature = "pulsar")]
-        "pulsar" => {
-            let config = aftercommit_pulsar::Config::new(url).map_err(BrokerError::from)?;
-            Ok(aftercommit_pulsar::connect(config).await?)
-        }
-        #[cfg(feature = "rocketmq")]
-        "rocketmq" => {
-            let config = aftercommit_rocketmq::Config::new(url).map_err(BrokerError::from)?;
-            Ok(aftercommit_rocketmq::connect(config).await?)
-        }
-        #[cfg(feature = "sqlqueue")]
-        "sqlqueue" => {
-            let config = aftercommit_sqlqueue::Config::new(url).map_err(BrokerError::from)?;
-            Ok(aftercommit_sqlqueue::connect(config).await?)
-        }
-        #[cfg(feature = "memory")]
-        "memory" => {
-            let settings =
-                aftercommit_memory::Settings { time: aftercommit_memory::Time::Real, ..Default::default() };
-            Ok(Arc::new(aftercommit_memory::connect(settings).await?))
-        }
-        _ => Err(ConnectError::NotCompiled { product: product.name, feature: product.feature }),
-    }
+    let connecting = prepare(product_of(url)?, url)?;
+    Ok(connecting.await?)
 }
 
 fn known_schemes() -> String {

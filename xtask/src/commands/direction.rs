@@ -5,13 +5,10 @@ use std::path::{Path, PathBuf};
 
 use test_servers::{Error, Result};
 
+use super::brokers::{BROKERS, client_of};
 use super::cargo::root;
 use super::metadata::Package;
 
-const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
-const CLIENTS: &[&str] = &["lapin", "rdkafka", "pulsar", "tonic", "rocketmq", "sqlx", "rusqlite"];
-/// Broker names that the core crates must not mention, in code or prose.
-const BROKER_WORDS: &[&str] = &["lapin", "rdkafka", "pulsar", "rocketmq"];
 const CORE_CRATES: &[&str] =
     &["crates/aftercommit-core", "crates/aftercommit-inbox", "crates/aftercommit-outbox"];
 /// The only files of the CLI, by name, that may use the lab.
@@ -19,9 +16,10 @@ const LAB_USERS: &[&str] = &["demo.rs", "lab.rs"];
 
 /// The workspace crates (without the prefix) that `name` may depend on; `None` if it has no rule.
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
+    let brokers = || BROKERS.iter().map(|broker| broker.name).chain(["memory", "sqlqueue"]);
     let libraries = || {
         let own = ["", "core", "inbox", "outbox", "sql", "avro", "admin", "console", "conformance"];
-        BROKERS.iter().copied().chain(own).collect::<Vec<_>>()
+        brokers().chain(own).collect::<Vec<_>>()
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
@@ -30,7 +28,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         "inbox" | "outbox" | "avro" => Some(vec!["core"]),
         "sql" | "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         "console" => Some(vec!["core", "inbox", "outbox", "admin"]),
-        broker if BROKERS.contains(&broker) => Some(vec!["core"]),
+        _ if brokers().any(|broker| broker == name) => Some(vec!["core"]),
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" | "book-tests" => Some(vec![""]),
@@ -46,18 +44,16 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
     }
 }
 
-/// The broker and database clients that `name` may depend on; `None` allows any.
-fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
-    Some(match name {
+/// Whether `need` is a broker or database client that `name` must not depend on.
+fn is_forbidden_client(name: &str, need: &str) -> bool {
+    let is_broker_client = BROKERS.iter().any(|broker| [broker.client, broker.word].contains(&need));
+    let is_client = is_broker_client || ["sqlx", "rusqlite"].contains(&need);
+    match name {
         "core" | "inbox" | "outbox" | "avro" | "admin" | "console" | "memory" | "model-store"
-        | "simulation" => &[],
-        "sqlqueue" => &["sqlx"],
-        "rabbitmq" => &["lapin"],
-        "kafka" => &["rdkafka"],
-        "pulsar" => &["pulsar"],
-        "rocketmq" => &["tonic"],
-        _ => return None,
-    })
+        | "simulation" => is_client,
+        "sqlqueue" => is_client && need != "sqlx",
+        _ => is_client && client_of(name).is_some_and(|own| need != own),
+    }
 }
 
 /// The part of a package's name after `aftercommit-`: empty for the facade, `None` for other packages.
@@ -82,17 +78,16 @@ fn violations_of(package: &Package) -> Vec<String> {
             "{name} has no rule; list its allowed dependencies in xtask/src/commands/direction.rs"
         )];
     };
-    let clients = allowed_clients(this);
-    let is_forbidden_client =
-        |need: &str| CLIENTS.contains(&need) && clients.is_some_and(|c| !c.contains(&need));
-    let wrong =
-        |need: &&String| short(need).map_or(is_forbidden_client(need), |other| !allowed.contains(&other));
+    let wrong = |need: &&String| {
+        short(need).map_or(is_forbidden_client(this, need), |other| !allowed.contains(&other))
+    };
     package.needs.iter().filter(wrong).map(|need| format!("{name} must not depend on {need}")).collect()
 }
 
 /// Broker names in the core crates and uses of the lab in other CLI commands, as `file:line: mentions word`.
 pub(crate) fn mentions() -> Result<Vec<String>> {
-    let core = CORE_CRATES.iter().map(|folder| (*folder, BROKER_WORDS, &[][..]));
+    let broker_words = Vec::from_iter(BROKERS.iter().map(|broker| broker.word));
+    let core = CORE_CRATES.iter().map(|folder| (*folder, &broker_words[..], &[][..]));
     let cli = ("crates/aftercommit-cli/src", &["aftercommit_lab"][..], LAB_USERS);
     let mut found = Vec::new();
     for (folder, words, exempt) in core.chain([cli]) {
@@ -219,7 +214,8 @@ mod tests {
 
     #[test]
     fn forbidden_names_are_found_in_any_case() {
-        let found = mentions_in("fine\n// as Pulsar does\nuse lapin;", Path::new("a.rs"), BROKER_WORDS);
+        let found =
+            mentions_in("fine\n// as Pulsar does\nuse lapin;", Path::new("a.rs"), &["lapin", "pulsar"]);
         assert_eq!(found, ["a.rs:2: mentions pulsar", "a.rs:3: mentions lapin"]);
     }
 }

@@ -5,30 +5,26 @@ use std::process::Command;
 
 use test_servers::{Error, Result};
 
+use super::brokers::{self, BROKERS};
 use super::cargo::{cargo, cargo_for_tests, output};
 use super::metadata::Package;
 
 const FACADE: &str = "aftercommit";
 
-/// Crates that are broker, database or schema registry clients, each for one feature.
-const CLIENTS: &[&str] =
-    &["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "libsqlite3-sys", "schemreg"];
+/// Crates that are database or schema registry clients, each for one feature.
+const OTHER_CLIENTS: &[&str] = &["sqlx-postgres", "sqlx-mysql", "libsqlite3-sys", "schemreg"];
 
 /// Released programs rely on these features to enable `sqlx/time`. Any other would break query macros that use chrono.
 const WITH_SQLX_TIME: &[&str] = &["postgres", "postgres-tls", "mysql", "mysql-rsa", "sqlite"];
 
-/// The clients that a feature brings; a feature without an entry brings none.
-fn clients_of(feature: &str) -> &'static [&'static str] {
+/// The client that a feature brings, if any.
+fn client_of(feature: &str) -> Option<&'static str> {
     match feature.trim_start_matches("sqlx-") {
-        "rabbitmq" => &["lapin"],
-        "kafka" | "kafka-oauth" => &["rdkafka"],
-        "pulsar" | "pulsar-oauth" => &["pulsar"],
-        "rocketmq" => &["tonic"],
-        "postgres" | "postgres-tls" => &["sqlx-postgres"],
-        "mysql" | "mysql-rsa" => &["sqlx-mysql"],
-        "sqlite" | "sqlqueue" => &["libsqlite3-sys"],
-        "avro" => &["schemreg"],
-        _ => &[],
+        "postgres" | "postgres-tls" => Some("sqlx-postgres"),
+        "mysql" | "mysql-rsa" => Some("sqlx-mysql"),
+        "sqlite" | "sqlqueue" => Some("libsqlite3-sys"),
+        "avro" => Some("schemreg"),
+        other => brokers::client_of(other.trim_end_matches("-oauth")),
     }
 }
 
@@ -73,7 +69,7 @@ pub(crate) fn check_clients(feature: Option<&str>) -> Result<()> {
         return Err(Error::new(format!("exactly the features {WITH_SQLX_TIME:?} must enable sqlx/time")));
     }
     let compiled = clients_in(&tree);
-    let expected: BTreeSet<_> = feature.map(clients_of).unwrap_or_default().iter().copied().collect();
+    let expected = BTreeSet::from_iter(feature.and_then(client_of));
     if compiled == expected {
         return Ok(());
     }
@@ -89,7 +85,8 @@ fn has_sqlx_time(tree: &str) -> bool {
 
 fn clients_in(tree: &str) -> BTreeSet<&'static str> {
     let names: BTreeSet<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
-    CLIENTS.iter().copied().filter(|client| names.contains(client)).collect()
+    let clients = BROKERS.iter().map(|broker| broker.client).chain(OTHER_CLIENTS.iter().copied());
+    clients.filter(|client| names.contains(client)).collect()
 }
 
 #[cfg(test)]
@@ -110,8 +107,7 @@ mod tests {
 
     #[test]
     fn every_client_belongs_to_a_feature() {
-        let features = ["rabbitmq", "kafka", "pulsar", "rocketmq", "postgres", "mysql", "sqlite", "avro"];
-        let owned: Vec<_> = features.iter().flat_map(|f| clients_of(f)).copied().collect();
-        assert_eq!(owned, CLIENTS);
+        let features = ["postgres", "mysql", "sqlite", "avro"];
+        assert_eq!(Vec::from_iter(features.into_iter().filter_map(client_of)), OTHER_CLIENTS);
     }
 }

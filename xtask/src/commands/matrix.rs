@@ -5,6 +5,7 @@ mod guarantees;
 mod page;
 
 use std::fs;
+use std::sync::LazyLock;
 
 use test_servers::{Error, Result};
 
@@ -14,8 +15,10 @@ use super::testing::binary::{self, Binary};
 use coverage::Coverage;
 
 /// The columns of the tables, in order.
-const BROKERS: &[&str] =
-    &["memory", "sqlqueue", "rabbitmq", "rabbitmq_classic", "kafka", "pulsar", "rocketmq"];
+static BROKERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let servers = super::brokers::BROKERS.iter().flat_map(|broker| broker.columns);
+    ["memory", "sqlqueue"].iter().chain(servers).copied().collect()
+});
 const DATABASES: &[&str] = &["postgres", "mysql", "mariadb", "sqlite"];
 
 const GUARANTEES: &str = "docs/internals/tests.md";

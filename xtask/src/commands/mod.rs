@@ -1,6 +1,7 @@
 //! The commands of `cargo xtask`, a file each.
 
 mod book;
+mod brokers;
 mod cargo;
 mod ci;
 mod direction;

@@ -21,7 +21,8 @@ pub(crate) fn build_release() -> Result<Option<PathBuf>> {
     // One build for both programs, so that they share their dependencies. `cargo run` takes only one package.
     let mut build =
         cargo(&["build", "--release", "--package", "aftercommit-bench", "--package", "aftercommit-cli"]);
-    let is_built = succeeds(build.args(["--features", "rabbitmq,kafka,pulsar,rocketmq,postgres,mysql"]))?;
+    let features = super::brokers::BROKERS.iter().map(|broker| broker.name).chain(["postgres", "mysql"]);
+    let is_built = succeeds(build.args(["--features", &Vec::from_iter(features).join(",")]))?;
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     Ok(is_built.then(|| root().join(target).join("release")))
 }

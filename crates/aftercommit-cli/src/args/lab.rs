@@ -47,11 +47,10 @@ impl RunArgs {
                 choose(setting, option, config.as_ref(), check)?
                     .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
             };
-        let broker =
-            url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(Broker::Sqlqueue).url(), &|url| {
-                kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
-                Ok(broker_of(url).map(drop)?)
-            });
+        let broker = url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(BROKERS[0]).url, &|url| {
+            kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
+            Ok(broker_of(url).map(drop)?)
+        });
         let database = url(url::DATABASE, self.connection.database.as_deref(), "sqlite:", &|url| {
             Ok(database_of(url).map(drop)?)
         });
@@ -140,35 +139,36 @@ pub(crate) struct LabArgs {
     pub(crate) out: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Broker {
-    Sqlqueue,
-    Rabbitmq,
-    Kafka,
-    Pulsar,
-    Rocketmq,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Broker {
+    name: &'static str,
+    /// The default URL, which is that of the project's test server.
+    url: &'static str,
+}
+
+/// The first is the default.
+const BROKERS: &[Broker] = &[
+    Broker { name: "sqlqueue", url: "sqlqueue:" },
+    Broker { name: "rabbitmq", url: "amqp://guest:guest@127.0.0.1:25472" },
+    Broker { name: "kafka", url: "kafka://127.0.0.1:25492" },
+    Broker { name: "pulsar", url: "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495" },
+    Broker { name: "rocketmq", url: "rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476" },
+];
+
+impl ValueEnum for Broker {
+    fn value_variants<'a>() -> &'a [Self] {
+        BROKERS
+    }
+
+    fn to_possible_value(&self) -> Option<clap::builder::PossibleValue> {
+        Some(self.name.into())
+    }
 }
 
 impl Broker {
-    /// The default URL, which is that of the project's test server.
-    const fn url(self) -> &'static str {
-        match self {
-            Self::Sqlqueue => "sqlqueue:",
-            Self::Rabbitmq => "amqp://guest:guest@127.0.0.1:25472",
-            Self::Kafka => "kafka://127.0.0.1:25492",
-            Self::Pulsar => "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495",
-            Self::Rocketmq => "rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476",
-        }
-    }
-
     fn check_scheme(self, url: &str) -> Result<(), CliError> {
-        let schemes: &[&str] = match self {
-            Self::Sqlqueue => &["sqlqueue"],
-            Self::Rabbitmq => &["amqp", "amqps"],
-            Self::Kafka => &["kafka", "kafkas"],
-            Self::Pulsar => &["pulsar", "pulsar+ssl"],
-            Self::Rocketmq => &["rocketmq", "rocketmqs"],
-        };
+        let product = aftercommit::PRODUCTS.iter().find(|product| product.name == self.name);
+        let schemes = product.map(|product| product.schemes).unwrap_or_default();
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if schemes.contains(&scheme) {
             return Ok(());

@@ -39,14 +39,14 @@ that a broker has no retry tiers or no memory budget, for example. Only its outp
 
 pub(super) fn render(groups: &[Group], coverage: &Coverage<'_>) -> String {
     let mut page = PAIRS.to_owned();
-    header(&mut page, "Database", BROKERS);
+    header(&mut page, "Database", &BROKERS);
     for database in DATABASES {
         let cell =
             |broker: &&str| if coverage.is_partial(broker, database) { "main paths" } else { "**all**" };
         let _ = writeln!(page, "| {database} | {} |", Vec::from_iter(BROKERS.iter().map(cell)).join(" | "));
     }
     page.push_str(GUARANTEES);
-    for servers in [BROKERS, DATABASES] {
+    for servers in [&BROKERS[..], DATABASES] {
         header(&mut page, "Guarantees", servers);
         for group in groups.iter().filter(|group| servers.iter().any(|it| coverage.count(group, it).1 > 0)) {
             let counts = servers.iter().map(|server| coverage.count(group, server));
