@@ -20,6 +20,7 @@ use self::placeholder::Placeholder;
 use super::Mirror;
 use super::datum::Datum;
 use super::event::Field;
+use super::schema::sql_type;
 use super::table::{Column, Kind};
 
 /// More than the 6 dimensions of PostgreSQL's arrays.
