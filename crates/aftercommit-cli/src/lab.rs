@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_diagnostics::describe;
 pub(crate) use aftercommit_lab::role;
-use aftercommit_lab::{Archive, Experiment, LabError, LogLine, Program, Report, Verdict, Watch};
+use aftercommit_lab::{Archive, Experiment, LogLine, Program, Report, Verdict, Watch};
 
 use crate::args::{self, LabArgs};
 use crate::exit;
@@ -85,17 +84,6 @@ impl Watch for Progress {
     fn line(&self, line: &LogLine) {
         if self.lines {
             output::out(line);
-        }
-    }
-}
-
-impl From<LabError> for CommandError {
-    fn from(error: LabError) -> Self {
-        match error {
-            LabError::Usage(message) => Self::Usage(message),
-            LabError::NotCompiled(features) => Self::NotCompiled(features),
-            LabError::Interrupted => Self::Interrupted,
-            error => Self::failed(describe(&error), error.remedy().unwrap_or_default()),
         }
     }
 }

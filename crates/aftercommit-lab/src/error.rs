@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::io;
 
 use aftercommit::core::{BoxError, ConfigError};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{Advice, UrlError};
 
 /// Why an experiment or the demo could not run. A failed assertion is not an error.
@@ -105,6 +106,18 @@ fn are(features: &[&str]) -> String {
 impl From<ConfigError> for LabError {
     fn from(error: ConfigError) -> Self {
         Self::Usage(error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl From<LabError> for CommandError {
+    fn from(error: LabError) -> Self {
+        match error {
+            LabError::Usage(message) => Self::Usage(message),
+            LabError::NotCompiled(features) => Self::NotCompiled(features),
+            LabError::Interrupted => Self::Interrupted,
+            error => Self::failed(aftercommit_diagnostics::describe(&error), error.remedy().unwrap_or_default()),
+        }
     }
 }
 

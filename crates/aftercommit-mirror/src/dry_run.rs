@@ -57,7 +57,7 @@ pub(crate) async fn run<S: MirrorStore>(
     }
     while writer.retry().await.map_err(CommandError::context(FAILED))? > 0 {}
     for reason in writer.state.deferred_reasons() {
-        report(Step::Deferred(reason.to_string()));
+        report(Step::Deferred(reason.to_owned()));
     }
     session.rollback().await.map_err(failed)
 }

@@ -52,6 +52,7 @@ pub(super) enum Cause {
     Other,
 }
 
+/// A change event.
 #[derive(Clone, Debug)]
 pub struct Event {
     pub(crate) operation: Operation,
@@ -116,12 +117,15 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// Reads change events from messages.
 #[derive(Debug)]
 pub struct Parser {
     decoder: Decoder,
 }
 
 impl Parser {
+    /// A parser that decodes bodies and keys with this decoder.
+    #[must_use]
     pub const fn new(decoder: Decoder) -> Self {
         Self { decoder }
     }

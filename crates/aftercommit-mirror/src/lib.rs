@@ -89,12 +89,15 @@ pub(crate) const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 /// What the config file says about one mirrored source.
 #[derive(Clone, Debug)]
 pub struct Mirror {
+    /// The copy's name.
     pub table: String,
+    /// The fields that are not copied.
     pub exclude: Vec<String>,
     /// Column names by field.
     pub rename: BTreeMap<String, String>,
     /// By field, for events without a schema.
     pub types: BTreeMap<String, Type>,
+    /// What the connector sends in place of an unchanged large value.
     pub placeholder: String,
     /// Whether events may come from several tables, such as shards.
     pub merges: bool,
@@ -105,6 +108,8 @@ pub struct Mirror {
 }
 
 impl Mirror {
+    /// A mirror to this table, with the default settings.
+    #[must_use]
     pub fn new(table: String) -> Self {
         let placeholder = DEFAULT_PLACEHOLDER.to_owned();
         Self {
@@ -129,6 +134,7 @@ impl Mirror {
     }
 
     /// The name of a field's column; `None` if the field is excluded.
+    #[must_use]
     pub fn column_name<'a>(&'a self, field: &'a str) -> Option<&'a str> {
         let is_included = self.exclude.iter().all(|excluded| excluded != field);
         is_included.then(|| self.rename.get(field).map_or(field, String::as_str))

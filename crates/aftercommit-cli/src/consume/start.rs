@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use aftercommit::core::ConfigError;
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
-use aftercommit::inbox::RetentionStore;
+use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::inbox::deployment::{Queues, announce, declare};
 use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription};
-use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, MirrorDatabase as _};
 use aftercommit_statements::{Effects, StatementStore as _};
@@ -95,7 +94,7 @@ impl Job<'_> {
         Ok((all_or_none(results).await.map_err(failed)?, mirrors))
     }
 
-    fn with_limits<S: RetentionStore>(
+    fn with_limits<S: InboxStore + RetentionStore>(
         &self,
         consumer: Consumer<S>,
         subscriptions: Vec<Subscription>,

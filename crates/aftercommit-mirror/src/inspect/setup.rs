@@ -16,7 +16,7 @@ pub(super) const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConve
 const SIGNAL_TABLE: &str = "debezium_signal";
 
 /// The table in which a new row requests a snapshot, as SQL writes it. On PostgreSQL, the heartbeat updates a row there.
-pub fn signal_table(pair: &Pair<'_>) -> String {
+pub(crate) fn signal_table(pair: &Pair<'_>) -> String {
     match pair.original.table.database {
         Postgres => format!("public.{SIGNAL_TABLE}"),
         database => format!("{}.{SIGNAL_TABLE}", quote(database, &pair.original.schema)),
@@ -41,7 +41,15 @@ fn identifier(pair: &Pair<'_>) -> String {
     format!("debezium_{name:.50}")
 }
 
-/// There is at least one pair.
+/// The SQL that prepares the originals. There is at least one pair.
+///
+/// # Errors
+///
+/// If the original cannot be read.
+///
+/// # Cancel safety
+///
+/// Cancel safe: it only reads.
 pub async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Result<String, CommandError> {
     let first = &pairs[0];
     let signals = signal_table(first);
@@ -72,7 +80,8 @@ pub async fn statements(databases: &Databases, pairs: &[Pair<'_>]) -> Result<Str
     Ok(lines.join("\n"))
 }
 
-/// There is at least one pair. The password is a placeholder.
+/// The connector's JSON. There is at least one pair. The password is a placeholder.
+#[must_use]
 pub fn connector(databases: &Databases, pairs: &[Pair<'_>]) -> String {
     let first = &pairs[0];
     let original = &first.original;
@@ -98,7 +107,7 @@ pub fn connector(databases: &Databases, pairs: &[Pair<'_>]) -> String {
     let history = format!("{}.schema-history", prefix(first));
     let mut settings = vec![
         ("connector.class", class),
-        ("database.hostname", &host),
+        ("database.hostname", host),
         ("database.port", &port),
         ("database.user", "debezium"),
         ("database.password", "change-me"),

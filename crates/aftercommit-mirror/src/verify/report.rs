@@ -81,6 +81,7 @@ impl Outcome {
         }
     }
 
+    /// Whether no difference was found.
     #[must_use]
     pub const fn is_equal(&self) -> bool {
         self.missing + self.surplus + self.different == 0 && self.missing_columns.is_empty()
@@ -137,6 +138,7 @@ impl Outcome {
         steps
     }
 
+    /// The report for a terminal.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut lines = vec![inert(self.summary()).to_string()];
@@ -163,6 +165,7 @@ impl Outcome {
         lines.join("\n")
     }
 
+    /// The report for `--json`.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let differences = self.listed.iter().map(|(key, difference)| {
