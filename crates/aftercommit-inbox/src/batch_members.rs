@@ -26,13 +26,13 @@ use aftercommit_core::{BoxFuture, ConsumerName, Delivery, IdSource, MessageId, R
 use sha2::{Digest as _, Sha256};
 use tokio_util::sync::CancellationToken;
 
-use crate::consumer::settings::Settings;
+use crate::job::{Job, Verdict};
 use crate::lane::connection::Connection;
 use crate::lane::context::Context;
-use crate::lane::job::{Job, Verdict};
 use crate::lane::transaction::claim;
 use crate::metrics::outcome::Outcome;
-use crate::settle::Action;
+use crate::settings::Settings;
+use crate::settle::action::Action;
 use crate::store::{Fault, InboxStore, Session, StoreError};
 
 const CAUSE: &str = "the message cannot be told from an identical member of its producer's batch, so it may already be applied; \

@@ -5,7 +5,6 @@ pub(crate) mod handle;
 pub(crate) mod losses;
 mod messages;
 pub(crate) mod receive_loop;
-pub(crate) mod settings;
 pub(crate) mod shutdown;
 mod start;
 mod wiring;
@@ -16,7 +15,6 @@ use std::time::Duration;
 
 use aftercommit_core::{Failure, Message};
 
-use self::settings::Settings;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
@@ -24,6 +22,7 @@ use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
 use crate::retention::{Retention, RetentionStore};
 use crate::scheduler::breaker::Selection;
+use crate::settings::Settings;
 use crate::settle::parked::{OnDeadLetter, Parked};
 use crate::store::InboxStore;
 

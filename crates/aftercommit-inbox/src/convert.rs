@@ -11,8 +11,8 @@ use aftercommit_core::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::consumer::settings::Settings;
 use crate::panic::catch;
+use crate::settings::Settings;
 
 /// A longer key is replaced by its digest, because it has to fit a dead letter's header. Databases store it, so it must not change.
 const MAX_DERIVED_KEY: usize = 256;

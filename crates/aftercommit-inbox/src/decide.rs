@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Capabilities, Delay, Next, Order, RetryPolicy};
 
-use crate::lane::job::Failed;
-use crate::lane::transaction::Recorded;
+use crate::job::{Failed, Recorded};
 use crate::scheduler::breaker::probe_delay;
 use crate::scheduler::early::MAX_STALL;
 use crate::store::Failures;

@@ -35,6 +35,7 @@ pub mod failures;
 pub mod function;
 mod handler;
 pub mod health;
+mod job;
 mod lane;
 pub mod lease;
 pub mod letters;
@@ -44,6 +45,7 @@ mod panic;
 mod rate_limit;
 pub mod retention;
 mod scheduler;
+mod settings;
 mod settle;
 pub mod store;
 #[doc(hidden)]

@@ -21,7 +21,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::consumer::advice::Advisor;
 use crate::consumer::receive_loop::LaneFailure;
-use crate::consumer::settings::Settings;
 use crate::control::ConsumerControl;
 use crate::early::poll_sequences;
 use crate::environment::{spawn, spawn_tracked};
@@ -30,6 +29,7 @@ use crate::health::SubscriptionHealth;
 use crate::lane::context::Context;
 use crate::metrics::Metrics;
 use crate::retention::{Intake, ProgressStore, Retention, RetentionStore};
+use crate::settings::Settings;
 
 /// Gives all subscriptions of a store the same instants for their periodic queries, so that the store can combine them.
 #[derive(Clone, Debug, Default)]

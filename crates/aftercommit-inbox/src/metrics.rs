@@ -11,7 +11,7 @@ use aftercommit_core::{
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use self::outcome::{Counts, Outcome};
-use crate::lane::job::PreparedBatch;
+use crate::job::PreparedBatch;
 use crate::store::Fault;
 
 /// The names of the metrics, for dashboards and tests.

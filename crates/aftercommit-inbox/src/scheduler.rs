@@ -28,9 +28,9 @@ use self::prefetch::Prefetch;
 use self::queues::Queues;
 pub(crate) use self::queues::key_of;
 use crate::failures::{Gap, StoredRow};
-use crate::lane::job::{Job, PreparedBatch};
+use crate::job::{Job, PreparedBatch};
 use crate::metrics::Metrics;
-use crate::settle::Action;
+use crate::settle::action::Action;
 
 pub(crate) struct Scheduler {
     queues: Queues,

@@ -2,6 +2,7 @@
 //!
 //! This runs outside the lanes, so that no database connection waits for the broker.
 
+pub(crate) mod action;
 pub(crate) mod parked;
 
 use std::sync::{Arc, Mutex};
@@ -16,9 +17,10 @@ use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::action::Action;
 use self::parked::OnDeadLetter;
 use crate::batch_members::acknowledgements::Acknowledgements;
-use crate::dispatch::{DeadLetterGuard, Dispatch};
+use crate::dispatch::Dispatch;
 use crate::environment;
 use crate::evidence::{Evidence, EvidenceKind, settle};
 use crate::health::gate::{Gate, Paused};
@@ -31,27 +33,6 @@ const LINGER: Duration = Duration::from_millis(8);
 
 /// The parts of the health check that are down while the broker refuses a copy.
 pub(crate) const COPY_PARTS: [&str; 2] = ["dead letters", "tiers"];
-
-/// How to settle a delivery.
-#[derive(Debug)]
-pub(crate) enum Action {
-    /// Acknowledge it: the transaction committed.
-    Committed,
-    /// Acknowledge it: the inbox has its record.
-    Duplicate,
-    /// Acknowledge it: its row in the failure table has committed.
-    Stored,
-    /// Release it for redelivery.
-    Release(Redelivery),
-    /// Publish a copy to the retry tier for this delay, then acknowledge it.
-    MoveToTier { diagnostics: Box<Diagnostics>, delay: Duration },
-    /// Publish a dead letter, then acknowledge it and unblock its key.
-    DeadLetter {
-        diagnostics: Box<Diagnostics>,
-        id: Option<MessageId>,
-        key_guard: Option<Arc<DeadLetterGuard>>,
-    },
-}
 
 /// Resets a message's counters. A callback, so that the settler does not depend on the store's type.
 pub(crate) type ResetAttempts = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;

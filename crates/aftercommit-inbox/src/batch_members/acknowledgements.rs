@@ -7,9 +7,9 @@ use aftercommit_core::identity::batch_member::Identical;
 use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId, chain, inert};
 
 use super::{acknowledgement_id, ambiguity, member};
-use crate::consumer::settings::Settings;
 use crate::lane::transaction::claim;
 use crate::panic::lock;
+use crate::settings::Settings;
 use crate::store::{InboxStore, Session, StoreError};
 
 type Write = dyn Fn(Vec<MessageId>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;

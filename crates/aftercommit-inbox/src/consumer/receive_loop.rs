@@ -15,7 +15,7 @@ use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::lane::context::Context;
 use crate::retention::Intake;
-use crate::settle::Action;
+use crate::settle::action::Action;
 
 /// The state of the task that receives deliveries and performs the shutdown.
 pub(crate) struct ReceiveLoop {

@@ -9,7 +9,6 @@ use aftercommit_core::{Broker, ConfigError, Fault, Subscription};
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::handle::Running;
-use crate::consumer::settings::Sizes;
 use crate::consumer::worker::{Shared, Worker};
 use crate::deployment::has_inbox;
 use crate::deployment::rebuild::Rebuild;
@@ -26,6 +25,7 @@ use crate::maintenance::{Maintenance, Ticks};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
 use crate::retention::Intake;
+use crate::settings::Sizes;
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Consumer<S> {

@@ -14,7 +14,6 @@ use crate::consumer::Consumer;
 use crate::consumer::advice::Load;
 use crate::consumer::handle::Running;
 use crate::consumer::receive_loop::ReceiveLoop;
-use crate::consumer::settings::{Settings, Sizes};
 use crate::control::ConsumerControl;
 use crate::deployment::rebuild::Rebuild;
 use crate::environment;
@@ -26,6 +25,7 @@ use crate::maintenance::Maintenance;
 use crate::metrics::{Metrics, name, source_gauge};
 use crate::rate_limit::Limiter;
 use crate::retention::Intake;
+use crate::settings::{Settings, Sizes};
 use crate::store::InboxStore;
 
 /// How long the last reports to the database may delay a shutdown. Without them, the instance's rows expire.

@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 use super::in_flight::InFlight;
 use super::pruning::{self, BROKER};
 use super::{Deduplicator, Shared};
-use crate::consumer::settings::{DEFAULT_DEADLINE, Settings};
 use crate::error::ConsumerError;
 use crate::lane::sessions::Sessions;
 use crate::metrics::Metrics;
 use crate::retention::{Retention, RetentionStore};
+use crate::settings::{DEFAULT_DEADLINE, Settings};
 use crate::store::InboxStore;
 
 /// In place of a queue, in `inbox_sources`.

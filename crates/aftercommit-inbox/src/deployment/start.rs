@@ -11,9 +11,9 @@ use aftercommit_core::{
 use super::announce::{Announced, Announcement, warn_of_missing_record};
 use super::{Deployment, DeploymentStore, Queues, Stage, changes};
 use crate::consumer::Consumer;
-use crate::consumer::settings::Settings;
 use crate::control::ConsumerControl;
 use crate::error::ConsumerError;
+use crate::settings::Settings;
 use crate::store::InboxStore;
 
 /// The records of one call of [`Consumer::start_all`].

@@ -6,8 +6,8 @@ use aftercommit_core::delivery::NearDeliveryLimit;
 use aftercommit_core::{Delivery, chain, inert};
 
 use super::Storage;
-use crate::consumer::settings::Settings;
 use crate::lane::rows::unhandled_record;
+use crate::settings::Settings;
 
 impl Storage {
     /// Removes and returns the deliveries that it has stored.

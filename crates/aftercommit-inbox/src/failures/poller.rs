@@ -13,10 +13,10 @@ use super::delivery::{KeyLease, Loaded};
 use super::schedule::{MAX_INTERVAL, MIN_INTERVAL};
 use super::window::Window;
 use super::{KeyId, LeaseRequest, Leased, Limits, Pending, Storage};
-use crate::consumer::settings::Sizes;
 use crate::lane::context::Context;
 use crate::lease::new_token;
 use crate::panic::lock;
+use crate::settings::Sizes;
 
 /// The longest time for which finished keys are collected while the lanes have enough rows.
 const MAX_LINGER: Duration = Duration::from_millis(100);

@@ -12,11 +12,11 @@ use super::delivery::KeyLease;
 use super::schedule::Schedule;
 use super::{DueRow, FailureStore, LeasedKey, MissingRoute, Scope, StoredFailures, stored_rows};
 use crate::consumer::Consumer;
-use crate::consumer::settings::Settings;
 use crate::convert::set_ordering_key;
 use crate::error::ConsumerError;
 use crate::lease::new_token;
 use crate::panic::catch;
+use crate::settings::Settings;
 use crate::store::InboxStore;
 
 /// The state that one subscription's lanes and poller share.

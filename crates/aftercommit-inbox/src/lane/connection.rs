@@ -8,13 +8,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
-use super::job::Job;
 use super::sessions::Sessions;
 use super::transaction::{Transaction, TransactionEnd};
 use crate::backoff::{conflict_backoff, outage_backoff};
 use crate::handler::call::AnyHandler;
 use crate::health::Busy;
 use crate::health::gate::Paused;
+use crate::job::Job;
 use crate::store::{Fault, InboxStore, NextClaim, Session as _, StoreError};
 
 /// A session call that runs outside the handler's transaction.

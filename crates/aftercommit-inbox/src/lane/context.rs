@@ -16,9 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
 use super::crash_loop::Calls;
-use super::job::{Job, is_retry_copy, unrecorded};
 use crate::consumer::advice::Load;
-use crate::consumer::settings::Settings;
 use crate::decide::{Facts, Policy, Reason, State, decide};
 use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
@@ -28,13 +26,16 @@ use crate::failures::auto_replays::AutoReplays;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
+use crate::job::{Job, is_retry_copy, unrecorded};
 use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
 use crate::rate_limit::Limiter;
 use crate::scheduler::early::Event;
 use crate::scheduler::holds::Until;
-use crate::settle::{Action, Settler};
+use crate::settings::Settings;
+use crate::settle::Settler;
+use crate::settle::action::Action;
 use crate::test_mode;
 
 /// The log target of failed messages, which filters name.

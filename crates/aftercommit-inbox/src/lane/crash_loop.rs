@@ -18,9 +18,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::environment;
+use crate::job::{Failed, Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::batch_size::BATCH_BUDGET;
-use crate::lane::job::{Failed, Job, Verdict};
 use crate::panic::catch;
 use crate::store::{InboxStore, Session as _};
 

@@ -10,12 +10,12 @@ use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
 use super::Lane;
-use super::job::{Failed, Job};
 use super::plan::{BatchPlan, Group};
 use super::prepare::begin_ahead;
 use super::transaction::TransactionEnd;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
+use crate::job::{Failed, Job};
 use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError, is_caused_by};
 
 impl<S: InboxStore> Lane<S> {

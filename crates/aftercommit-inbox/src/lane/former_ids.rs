@@ -4,9 +4,9 @@
 use aftercommit_core::identity::{Resolved, position};
 use aftercommit_core::{ConsumerName, IdSource, MessageId};
 
+use crate::job::{Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::identify::resolve;
-use crate::lane::job::{Job, Verdict};
 use crate::store::{InboxStore, Session as _};
 
 impl<S: InboxStore> Lane<S> {

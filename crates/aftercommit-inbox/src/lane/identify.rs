@@ -6,10 +6,10 @@ use aftercommit_core::identity::{Field, IdError, Resolved, position};
 use aftercommit_core::{ConsumerName, Delivery, IdPolicy, IdSource, Message, MessageId};
 
 use super::generated_id;
-use crate::consumer::settings::Settings;
 use crate::convert::{Converted, restore_fields};
 use crate::failures::StoredRow;
 use crate::panic::catch;
+use crate::settings::Settings;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
     IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::chain;
 
-use crate::lane::job::{Failed, Job, Verdict};
+use crate::job::{Failed, Job, Verdict};
 use crate::store::StoreError;
 
 /// How often a single message is rerun after a conflict on its claim before it is released, so that no lane is stuck in

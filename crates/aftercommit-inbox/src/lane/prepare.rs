@@ -6,10 +6,10 @@ use foldhash::{HashMap, HashMapExt as _};
 use super::context::Context;
 use super::generated_id::random_id;
 use super::identify::{for_handler, identify};
-use super::job::{Job, PreparedBatch};
 use crate::batch_members::ambiguity;
 use crate::convert::convert;
 use crate::failures::StoredRow;
+use crate::job::{Job, PreparedBatch};
 
 /// Takes the next message of a lane that is about to commit. It is taken that late so that a slow handler delays no other key.
 pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<PreparedBatch> {

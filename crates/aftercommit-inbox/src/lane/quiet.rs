@@ -7,12 +7,12 @@ use aftercommit_core::{Delivery, chain, inert};
 use tokio::time::Instant;
 
 use super::Lane;
-use super::job::Job;
 use super::rows::{is_new, unhandled_record};
 use crate::failures::{Storage, stored_rows};
+use crate::job::Job;
 use crate::scheduler::holds::Until;
 use crate::scheduler::key_of;
-use crate::settle::Action;
+use crate::settle::action::Action;
 use crate::store::InboxStore;
 
 /// How long a key's new messages wait after a database error.

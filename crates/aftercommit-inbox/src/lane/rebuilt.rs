@@ -1,7 +1,7 @@
 //! A lane's steps during a [rebuild](crate::deployment::rebuild).
 
+use crate::job::{Job, Verdict};
 use crate::lane::Lane;
-use crate::lane::job::{Job, Verdict};
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Lane<S> {

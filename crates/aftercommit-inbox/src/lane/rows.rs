@@ -8,19 +8,19 @@ use aftercommit_core::{Delivery, FailureClass, Fault, MessageId};
 use tokio::time::Instant;
 
 use crate::batch_members::ambiguity;
-use crate::consumer::settings::Settings;
 use crate::convert::convert;
 use crate::decide::{Reason, State};
 use crate::failures::{
     Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows,
 };
+use crate::job::{Job, Recorded};
 use crate::lane::Lane;
 use crate::lane::identify::identify;
-use crate::lane::job::Job;
-use crate::lane::transaction::{Recorded, find_record};
+use crate::lane::transaction::find_record;
 use crate::scheduler::holds::Until;
 use crate::scheduler::{Scheduler, key_of};
-use crate::settle::Action;
+use crate::settings::Settings;
+use crate::settle::action::Action;
 use crate::store::{InboxStore, failures_of};
 use crate::test_mode::Outcome;
 

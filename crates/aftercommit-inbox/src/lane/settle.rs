@@ -3,11 +3,11 @@
 use aftercommit_core::Delivery;
 
 use super::Lane;
-use super::job::{Failed, Job, Verdict, unrecorded};
-use super::transaction::{Recorded, find_record};
+use super::transaction::find_record;
 use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::{StoredRow, stored_rows};
+use crate::job::{Failed, Job, Recorded, Verdict, unrecorded};
 use crate::metrics::outcome::Outcome;
 use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
 

@@ -10,9 +10,9 @@ use crate::failures::{StoredRow, stored_rows};
 use crate::handler::Handled;
 use crate::handler::call::{AnyHandler, CallError, in_span, lost_connection};
 use crate::health::Busy;
+use crate::job::{Failed, Job, Recorded, Verdict};
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
-use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{
     BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError,
     WriteLockHeld, failures_of, is_caused_by,
@@ -270,15 +270,6 @@ async fn remove_rows(
     }
     stale.iter().flat_map(|job| stored_rows(&job.deliveries)).for_each(StoredRow::abandon_key);
     Err(unhandled(StoreError::new(Fault::Conflict, "another instance has taken over a stored message")))
-}
-
-/// What the inbox has for a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Recorded {
-    No,
-    Yes,
-    /// See [`PartlyApplied`].
-    Partly,
 }
 
 /// Looks up an id with a claim that is rolled back.

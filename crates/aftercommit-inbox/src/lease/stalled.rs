@@ -8,7 +8,7 @@ use aftercommit_core::{Next, RetryPolicy, Signal};
 use tokio::time::Instant;
 
 use crate::backoff::outage_backoff;
-use crate::lane::job::Failed;
+use crate::job::Failed;
 use crate::panic::lock;
 
 /// However short the retry delays are, a completion outlasts a lock or a deploy of this length.

@@ -18,7 +18,7 @@ use metrics::Gauge;
 use tokio::time::Instant;
 
 use crate::failures::stored_rows;
-use crate::lane::job::{Failed, Job};
+use crate::job::{Admission, Failed, Job};
 use crate::metrics::{name, source_gauge};
 
 /// The name in health checks.
@@ -72,14 +72,6 @@ impl Selection {
                 Self::If(is_outage) => failed.returned.as_deref().is_some_and(is_outage),
             }
     }
-}
-
-/// What an enabled breaker knew when a job started. A slow call says nothing about the time at which it ends.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Admission {
-    pub(crate) at: Instant,
-    /// Whether another message had succeeded since this one failed.
-    pub(crate) follows_success: bool,
 }
 
 pub(crate) struct Breaker {

@@ -9,8 +9,8 @@ use aftercommit_core::{
 use tokio::time::Instant;
 
 use crate::failures::Gap;
-use crate::lane::job::is_retry_copy;
-use crate::settle::Action;
+use crate::job::is_retry_copy;
+use crate::settle::action::Action;
 
 /// How long early events may fill the prefetch without progress. Until then it slows an instance that is ahead of the others.
 pub(crate) const MAX_STALL: Duration = Duration::from_secs(5);

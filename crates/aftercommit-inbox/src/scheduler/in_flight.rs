@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use aftercommit_core::{Delivery, MessageId};
 use foldhash::HashMap;
 
-use crate::lane::job::PreparedBatch;
+use crate::job::PreparedBatch;
 
 /// The ids in flight, each with the redeliveries that arrived meanwhile.
 ///

@@ -3,7 +3,7 @@ use futures_util::FutureExt as _;
 
 use super::*;
 use crate::dispatch::Dispatch;
-use crate::lane::job::Job;
+use crate::job::Job;
 use crate::testing::{Connection, block, delivery, dispatch, ids};
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -8,11 +8,11 @@ use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, M
 use bytes::Bytes;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::time::Instant;
 
 use crate::early::event::Early;
 use crate::environment;
 use crate::failures::stored_rows;
-use crate::scheduler::breaker::Admission;
 use crate::store::Failures;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
@@ -23,7 +23,7 @@ pub(crate) struct Job {
     /// The key by which it is ordered.
     pub(crate) key: Option<Bytes>,
     pub(crate) deliveries: Vec<Delivery>,
-    /// For a message without an id: see [`counter_key`](super::generated_id::counter_key).
+    /// For a message without an id: see [`counter_key`](crate::lane::generated_id::counter_key).
     pub(crate) generated_key: Option<MessageId>,
     /// Whether its lease handler has succeeded, so that it must be committed even if its deliveries are lost.
     pub(crate) has_effect: bool,
@@ -36,6 +36,14 @@ pub(crate) struct Job {
     /// Why a converter refused the message, or why it is an [ambiguous batch member](crate::batch_members).
     pub(crate) conversion_error: Option<String>,
     pub(crate) admission: Option<Admission>,
+}
+
+/// What an enabled breaker knew when a job started. A slow call says nothing about the time at which it ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admission {
+    pub(crate) at: Instant,
+    /// Whether another message had succeeded since this one failed.
+    pub(crate) follows_success: bool,
 }
 
 /// The result of a job's transaction.
@@ -106,7 +114,7 @@ pub(crate) fn is_retry_copy(message: &Message) -> bool {
 }
 
 /// For a message that has no counter in the database, so the local clock is used.
-pub(super) fn unrecorded(count: u32) -> Failures {
+pub(crate) fn unrecorded(count: u32) -> Failures {
     let now = environment::now_utc();
     Failures::new(count, now, now)
 }
@@ -159,6 +167,15 @@ impl From<Failure> for Failed {
         let failed = Self::new(failure.class(), failure.chain());
         Self { early, returned: Some(Box::new(failure)), ..failed }
     }
+}
+
+/// What the inbox has for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recorded {
+    No,
+    Yes,
+    /// See [`PartlyApplied`].
+    Partly,
 }
 
 /// A batch whose ids are resolved and not yet claimed.
