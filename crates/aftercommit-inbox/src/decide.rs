@@ -78,6 +78,8 @@ pub(crate) struct Policy {
     pub(crate) capabilities: Capabilities,
     pub(crate) has_tiers: bool,
     pub(crate) max_retry_after: Duration,
+    /// Replaces the delay of every message in the failure table, so that only a [test](crate::test_mode) makes one due.
+    pub(crate) stored_retry_delay: Option<Duration>,
 }
 
 /// What the decision needs to know about one message.
@@ -116,7 +118,7 @@ pub(crate) fn decide(reason: &Reason, policy: &Policy, facts: Facts) -> State {
         Reason::NotDue(delay) | Reason::Early(_, delay) => *delay,
     };
     if facts.is_stored {
-        return State::Stored(delay);
+        return State::Stored(policy.stored_retry_delay.unwrap_or(delay));
     }
     let tiers = if policy.has_tiers { retry.tiers() } else { Vec::new() };
     let longest = capabilities.delay.longest();

@@ -10,12 +10,16 @@ const BLOCKING: Facts = Facts { blocks_key: true, ..AT_BROKER };
 const STORED: Facts = Facts { is_stored: true, ..BLOCKING };
 
 /// With the default delays, on a source that holds a message for at most ten minutes.
-fn next(reason: &Reason, facts: Facts) -> State {
+fn policy(facts: Facts) -> Policy {
     let retry =
         if facts.blocks_key { RetryPolicy::default().blocking_keys() } else { RetryPolicy::default() };
     let mut capabilities = Capabilities::new("any", 100);
     capabilities.delay = Delay::Held { longest: SECOND * 600 };
-    decide(reason, &Policy { retry, capabilities, has_tiers: true, max_retry_after: SECOND * 3600 }, facts)
+    Policy { retry, capabilities, has_tiers: true, max_retry_after: SECOND * 3600, stored_retry_delay: None }
+}
+
+fn next(reason: &Reason, facts: Facts) -> State {
+    decide(reason, &policy(facts), facts)
 }
 
 fn attempt(failed: Failed, count: u32, recorded: Recorded) -> Reason {
@@ -78,4 +82,20 @@ fn inbox_record_prevents_a_dead_letter_unless_the_handler_committed_it() {
 #[test]
 fn message_in_flight_elsewhere_blocks_its_key_under_any_policy() {
     assert_eq!([AT_BROKER, STORED].map(|facts| next(&Reason::InFlight(SECOND), facts)), [held(1, true); 2]);
+}
+
+#[test]
+fn test_mode_replaces_only_the_delays_in_the_failure_table() {
+    let day = Duration::from_hours(24);
+    let in_test = |reason: &Reason, facts| {
+        decide(reason, &Policy { stored_retry_delay: Some(day), ..policy(facts) }, facts)
+    };
+    let failure = |count| attempt(Failed::transient("503"), count, Recorded::No);
+    let named = attempt(Failure::transient("429").retry_after(SECOND).into(), 1, Recorded::No);
+    for reason in [failure(1), named, Reason::Uncounted(Failed::transient("503"))] {
+        assert_eq!(in_test(&reason, STORED), State::Stored(day), "{reason:?}");
+    }
+    assert_eq!(in_test(&failure(1), AT_BROKER), tier(30, 30));
+    assert_eq!(in_test(&failure(4), STORED), State::DeadLetter { is_stored: true });
+    assert_eq!(in_test(&Reason::Busy, STORED), held(1, true));
 }

@@ -107,10 +107,7 @@ impl Context {
             has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(Instant::now()),
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
         };
-        match decide(reason, &self.policy, facts) {
-            State::Stored(delay) => State::Stored(self.settings.stored_retry_delay.unwrap_or(delay)),
-            state => state,
-        }
+        decide(reason, &self.policy, facts)
     }
 
     /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
