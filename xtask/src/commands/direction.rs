@@ -16,6 +16,12 @@ const CORE_CRATES: &[&str] =
     &["crates/aftercommit-core", "crates/aftercommit-inbox", "crates/aftercommit-outbox"];
 /// The only files of the CLI, by name, that may use the lab.
 const LAB_USERS: &[&str] = &["demo.rs", "lab.rs"];
+/// The inbox's modules that the lanes and the consumer import, and that must not import them in turn.
+const BELOW_LANES: [&str; 3] = [
+    "crates/aftercommit-inbox/src/decide.rs",
+    "crates/aftercommit-inbox/src/scheduler.rs",
+    "crates/aftercommit-inbox/src/scheduler",
+];
 
 /// The workspace crates (without the prefix) that `name` may depend on; `None` if it has no rule.
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
@@ -90,12 +96,14 @@ fn violations_of(package: &Package) -> Vec<String> {
     package.needs.iter().filter(wrong).map(|need| format!("{name} must not depend on {need}")).collect()
 }
 
-/// Broker names in the core crates and uses of the lab in other CLI commands, as `file:line: mentions word`.
+/// Broker names in the core crates, uses of the lab in other CLI commands and upward imports in the inbox, as
+/// `file:line: mentions word`.
 pub(crate) fn mentions() -> Result<Vec<String>> {
     let core = CORE_CRATES.iter().map(|folder| (*folder, BROKER_WORDS, &[][..]));
     let cli = ("crates/aftercommit-cli/src", &["aftercommit_lab"][..], LAB_USERS);
+    let inbox = BELOW_LANES.map(|path| (path, &["crate::lane::", "crate::consumer::"][..], &[][..]));
     let mut found = Vec::new();
-    for (folder, words, exempt) in core.chain([cli]) {
+    for (folder, words, exempt) in core.chain([cli]).chain(inbox) {
         for file in files(&root().join(folder))? {
             if exempt.iter().any(|name| file.ends_with(name)) {
                 continue;
@@ -117,6 +125,9 @@ fn mentions_in(text: &str, file: &Path, words: &[&str]) -> Vec<String> {
 }
 
 fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+    if folder.is_file() {
+        return Ok(vec![folder.to_owned()]);
+    }
     let entries =
         fs::read_dir(folder).map_err(|e| Error::new(format!("reading {}: {e}", folder.display())))?;
     let mut all = Vec::new();
