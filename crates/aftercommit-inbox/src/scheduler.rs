@@ -6,6 +6,7 @@
 //! Any free lane takes the next delivery whose key is neither in another lane nor held. That keeps a key's messages in order, and a
 //! slow key occupies only one lane. Everything here is unacknowledged, so the prefetch bounds its size.
 
+mod amount;
 pub(crate) mod breaker;
 pub(crate) mod early;
 pub(crate) mod holds;
@@ -141,7 +142,9 @@ impl Scheduler {
             self.breaker.next_start().max(if is_ready { now } else { oldest + max_wait })
         });
         let place = self.idle.iter().position(|idle| idle.lane == lane);
-        place.and_then(|place| self.idle.remove(place));
+        if let Some(place) = place {
+            self.idle.remove(place);
+        }
         if due.is_some_and(|due| due <= now) {
             let batch = self.queues.take(lane, max, self.idle.len());
             self.batches[lane].has_new_messages = batch.iter().any(is_from_broker);
@@ -163,7 +166,7 @@ impl Scheduler {
             return None;
         }
         self.end_holds(now);
-        self.queues.first().is_some_and(select).then(|| self.queues.take(lane, 1, 0).pop())?
+        if self.queues.first().is_some_and(select) { self.queues.take(lane, 1, 0).pop() } else { None }
     }
 
     /// Takes the selected deliveries of a key that the calling lane has.
@@ -177,7 +180,7 @@ impl Scheduler {
     }
 
     /// Leaves the jobs that the circuit breaker lets run, and holds the others until it is their turn to probe. Returns those that have
-    /// no room here and `may_leave` the client. There is always room for one, or nothing would notice the end of an outage.
+    /// no room here and `may_leave` the client.
     pub(crate) fn admit(
         &mut self,
         lane: usize,
@@ -196,10 +199,7 @@ impl Scheduler {
                 // A hold would also stop the key's earlier jobs of this batch.
                 } else if !jobs.is_empty() || self.breaker.may_run(&job) {
                     jobs.push(job);
-                } else if may_leave(&job)
-                    && self.holds.next_probe().is_some()
-                    && !self.prefetch.is_below(2, &self.holds, now)
-                {
+                } else if may_leave(&job) && !self.has_room_for_probe(now) {
                     self.breaker.record_surplus(now);
                     surplus.push(job);
                 } else {
@@ -209,6 +209,11 @@ impl Scheduler {
             }
         }
         surplus
+    }
+
+    /// There is always room for one, or nothing would notice the end of an outage.
+    fn has_room_for_probe(&self, now: Instant) -> bool {
+        self.holds.next_probe().is_none() || self.prefetch.is_below(2, &self.holds, now)
     }
 
     /// Holds deliveries, and behind them all later ones of `key`.
@@ -396,7 +401,9 @@ impl Scheduler {
     /// Picks an idle lane if there is work or a timer for one. That lane wakes the next when it takes its batch.
     pub(crate) fn lane_to_wake(&mut self) -> Option<usize> {
         let place = self.idle.iter().position(|idle| !idle.is_woken)?;
-        self.queues.oldest().or_else(|| self.missing_timer())?;
+        if self.queues.oldest().is_none() && self.missing_timer().is_none() {
+            return None;
+        }
         self.idle[place].is_woken = true;
         Some(self.idle[place].lane)
     }

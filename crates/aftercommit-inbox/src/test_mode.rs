@@ -58,14 +58,16 @@ pub fn enable<S: InboxStore>(consumer: &mut Consumer<S>, observer: Observer) {
     let settings = &mut consumer.settings;
     settings.hooks.test = Some(observer);
     settings.breaker.selection = Selection::None;
-    (settings.rate_limit, settings.max_wait) = (None, Duration::ZERO);
+    settings.rate_limit = None;
+    settings.max_wait = Duration::ZERO;
     // Only the test makes a retry due.
     settings.stored_retry_delay = Some(Duration::from_hours(24));
     settings.max_poll_interval = Duration::from_millis(50);
     // Parallel tests share one connection limit, so a test may get only one connection.
     settings.keeps_idle_sessions = false;
     // A handler that hangs must release its connection before the test's database is dropped.
-    (settings.shutdown, settings.is_shutdown_set) = (Duration::from_secs(2), true);
+    settings.shutdown = Duration::from_secs(2);
+    settings.is_shutdown_set = true;
     if !consumer.mode.is_leased() {
         settings.lanes = settings.lanes.map(|lanes| lanes.min(consumer.store.max_sessions()));
     }
@@ -76,7 +78,9 @@ pub fn enable<S: InboxStore>(consumer: &mut Consumer<S>, observer: Observer) {
 /// # Errors
 /// If a statement fails.
 pub async fn has_due_rows(store: &dyn FailureStore, scope: &Scope) -> Result<bool, StoreError> {
+    if store.wake_early(scope).await? {
+        return Ok(true);
+    }
     // A leased key is due when its lease expires, and any other that is not due now is due minutes or hours later.
-    Ok(store.wake_early(scope).await?
-        || store.pending(scope).await?.next_due.is_some_and(|due| due < MAX_LEASE * 2))
+    Ok(store.pending(scope).await?.next_due.is_some_and(|due| due < MAX_LEASE * 2))
 }

@@ -117,11 +117,11 @@ impl Running {
         self.shut_down();
         let results = join_all(&mut self.tasks).await.into_iter();
         let mut errors = results.filter_map(|result| result.unwrap_or(Err(ConsumerError::LaneEnded)).err());
-        let first = errors.next();
+        let Some(first) = errors.next() else { return Ok(()) };
         for error in errors {
             tracing::error!(error = %inert(chain(&error)), "another subscription also failed");
         }
-        first.map_or(Ok(()), Err)
+        Err(first)
     }
 }
 

@@ -35,7 +35,8 @@ impl ReceiveLoop {
     pub(super) fn run(mut self, prefetch: usize) -> BoxFuture<'static, Result<(), ConsumerError>> {
         Box::pin(async move {
             // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
-            let _end = IntakeGuard(Arc::clone(&self.context.dispatch), self.context.stop.clone());
+            let _end =
+                IntakeGuard { dispatch: Arc::clone(&self.context.dispatch), stop: self.context.stop.clone() };
             let taken = self.receive(prefetch).await;
             if taken.is_err() {
                 self.context.health.stop.cancel();
@@ -90,9 +91,13 @@ impl ReceiveLoop {
             };
             let mut deliveries = self.intake.track(received?.into_vec());
             deliveries.iter().for_each(|delivery| context.metrics.received(delivery));
-            if !check_batch_members(context, &self.receipts, &mut deliveries).await
-                || stop.run_until_cancelled(load(context, &mut deliveries)).await.is_none()
-            {
+            let is_checked = check_batch_members(context, &self.receipts, &mut deliveries).await;
+            let loaded = if is_checked {
+                stop.run_until_cancelled(load(context, &mut deliveries)).await
+            } else {
+                None
+            };
+            if loaded.is_none() {
                 self.unloaded = deliveries;
                 return Ok(());
             }
@@ -172,12 +177,15 @@ const MAX_RESUME_WAIT: Duration = Duration::from_secs(5);
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops the lanes when the receive loop ends for any reason.
-struct IntakeGuard(Arc<Dispatch>, CancellationToken);
+struct IntakeGuard {
+    dispatch: Arc<Dispatch>,
+    stop: CancellationToken,
+}
 
 impl Drop for IntakeGuard {
     fn drop(&mut self) {
-        self.1.cancel();
-        drop(self.0.close());
+        self.stop.cancel();
+        drop(self.dispatch.close());
     }
 }
 

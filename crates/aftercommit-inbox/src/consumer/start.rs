@@ -170,11 +170,13 @@ async fn start<S: InboxStore>(
 
 fn check_distinct(subscriptions: &[Subscription]) -> Result<(), ConfigError> {
     let mut seen = HashSet::new();
-    let repeated = subscriptions.iter().find(|one| !seen.insert((&one.consumer, &one.source)));
-    repeated.map_or(Ok(()), |one| {
-        let reason = format!("{} on {} is listed twice; remove one", one.consumer, one.source);
-        Err(ConfigError::Invalid { what: "the list of subscriptions", reason })
-    })
+    for Subscription { consumer, source, .. } in subscriptions {
+        if !seen.insert((consumer, source)) {
+            let reason = format!("{consumer} on {source} is listed twice; remove one");
+            return Err(ConfigError::Invalid { what: "the list of subscriptions", reason });
+        }
+    }
+    Ok(())
 }
 
 /// Divides the pool and the memory budget equally among the subscriptions, and sets their prefetch.

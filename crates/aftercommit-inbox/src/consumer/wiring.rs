@@ -64,7 +64,8 @@ impl<S: InboxStore> Worker<S> {
     pub(super) fn start_run(&self, opened: Opened) -> ReceiveLoop {
         let Self { shared, subscription, settings, health, metrics, .. } = self;
         let Shared { consumer: Consumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
-        let (Opened { publisher, source }, sizes) = (opened, self.sizes);
+        let Opened { publisher, source } = opened;
+        let sizes = self.sizes;
         let storage = self.failures.as_ref().map(Storage::for_run);
         let capabilities = source.capabilities();
         let max_delay = capabilities.delay.longest();

@@ -96,7 +96,9 @@ impl<S: InboxStore> Worker<S> {
         earlier.close();
         let deadline = stop.cancelled().map(|()| Instant::now() + limit);
         let (result, deadline) = tokio::join!(self.run_between_pauses(first, paused, &earlier), deadline);
-        result.and(timeout_at(deadline, earlier.wait()).await.or(Err(ConsumerError::ShutdownTimedOut(limit))))
+        let finished = timeout_at(deadline, earlier.wait()).await;
+        result?;
+        finished.map_err(|_| ConsumerError::ShutdownTimedOut(limit))
     }
 
     async fn run_between_pauses(

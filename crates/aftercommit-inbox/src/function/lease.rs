@@ -45,7 +45,10 @@ where
     let shared = Arc::new((function, State(state)));
     leased(move |body, lease| -> BoxFuture<'static, _> {
         let shared = Arc::clone(&shared);
-        Box::pin(async move { shared.0.invoke(body, lease, (), &shared.1).await })
+        Box::pin(async move {
+            let (function, state) = &*shared;
+            function.invoke(body, lease, (), state).await
+        })
     })
 }
 

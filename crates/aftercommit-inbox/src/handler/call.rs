@@ -120,8 +120,7 @@ pub(crate) fn store_failure(error: StoreError) -> Failure {
 /// A transparent wrapper hides the driver's error and leaves an I/O error that could be any service's. It counts as the database's
 /// only if the connection is in fact lost.
 pub(crate) fn lost_connection(failure: &Failure, rollback: &StoreError) -> Option<StoreError> {
-    (rollback.fault() == Fault::Unavailable
-        && !failure.is_stated()
-        && failure.find::<std::io::Error>().is_some())
-    .then(|| StoreError::new(Fault::Unavailable, failure.chain()))
+    let is_io_error = !failure.is_stated() && failure.find::<std::io::Error>().is_some();
+    let is_lost = rollback.fault() == Fault::Unavailable;
+    (is_io_error && is_lost).then(|| StoreError::new(Fault::Unavailable, failure.chain()))
 }

@@ -72,7 +72,8 @@ impl<S: InboxStore> Connection<S> {
 
     /// Borrows a session, unless the lane has one.
     pub(super) async fn open(&mut self) -> Result<(), StoreError> {
-        self.take().await.map(|session| self.session = Some(session))
+        self.session = Some(self.take().await?);
+        Ok(())
     }
 
     /// Like [`open`](Self::open), ahead of the lanes that are waiting.
@@ -162,7 +163,8 @@ impl<S: InboxStore> Connection<S> {
         let mut next_id = None;
         let mut next = || {
             let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
-            next_id = (!is_expired && !sessions.is_contended()).then(&mut *next).flatten();
+            let keeps_session = !is_expired && !sessions.is_contended();
+            next_id = if keeps_session { next() } else { None };
             next_id.clone()
         };
         let (ended, kept) = transaction.run(session, jobs, &mut next).await;
@@ -210,7 +212,11 @@ impl<S: InboxStore> Connection<S> {
         loop {
             errors = errors.saturating_add(1);
             match self.call_once(arguments, call).await {
-                Err(error) if !is_final(&error) => self.recover(&error, errors).await.then_some(())?,
+                Err(error) if !is_final(&error) => {
+                    if !self.recover(&error, errors).await {
+                        return None;
+                    }
+                }
                 result => return Some(result),
             }
         }

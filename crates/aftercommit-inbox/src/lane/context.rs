@@ -117,11 +117,10 @@ impl Context {
         let remaining = |job: &Job| self.remaining_delay(job).filter(|_| must_wait(job));
         let not_due = |job| (Reason::NotDue(remaining(&job).unwrap_or_default()), job);
         let mut waiting = Vec::from_iter(jobs.extract_if(.., |job| remaining(job).is_some()).map(not_due));
-        // A copy needs the message's own error, which only an earlier copy has.
         let may_leave = |job: &Job| {
-            self.storage_for(job).is_none()
-                && !self.blocks_key(job)
-                && (job.recorded_error().is_some() || !self.policy.has_tiers)
+            // A copy needs the message's own error, which only an earlier copy has.
+            let lacks_error = self.policy.has_tiers && job.recorded_error().is_none();
+            self.storage_for(job).is_none() && !self.blocks_key(job) && !lacks_error
         };
         let surplus = self.dispatch.update(|scheduler, now| scheduler.admit(lane, jobs, may_leave, now));
         waiting.extend(surplus.into_iter().map(|job| (Reason::Surplus, job)));
@@ -174,9 +173,9 @@ impl Context {
                 .lock()
                 .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
         }
-        if matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none())
-            && self.dispatch.lock().has_backlog(if self.is_leased { LEASED_BACKLOG } else { BACKLOG })
-        {
+        let is_one_from_broker = matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none());
+        let backlog = if self.is_leased { LEASED_BACKLOG } else { BACKLOG };
+        if is_one_from_broker && self.dispatch.lock().has_backlog(backlog) {
             self.settler.submit_soon(actions);
         } else {
             self.settler.submit(actions);

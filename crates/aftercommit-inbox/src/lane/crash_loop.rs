@@ -149,15 +149,18 @@ impl<S: InboxStore> Lane<S> {
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
-        let error = job.id_error.as_ref().or(job.conversion_error.as_ref());
-        let checked = error.cloned().map_or_else(|| self.context.settings.check_body(&job.message), Err);
         let poison = |reason| Failed::new(FailureClass::Poison, reason);
-        checked.map_err(poison)?;
+        if let Some(error) = job.id_error.as_ref().or(job.conversion_error.as_ref()) {
+            return Err(poison(error.clone()));
+        }
+        self.context.settings.check_body(&job.message).map_err(poison)?;
         if let Some(types) = &self.context.settings.mixed_types {
             types.observe(&self.context.consumer, &job.message);
         }
-        let decoded = catch(|| self.mode.decode(&job.message));
-        Ok(decoded.map_err(|panic| poison(format!("decoding panicked: {panic}")))??)
+        match catch(|| self.mode.decode(&job.message)) {
+            Ok(decoded) => decoded.map_err(Failed::from),
+            Err(panic) => Err(poison(format!("decoding panicked: {panic}"))),
+        }
     }
 
     async fn isolate(&mut self, job: Job) {

@@ -68,8 +68,11 @@ impl<S: InboxStore> Lane<S> {
                     plan.close(group, verdicts);
                 }
                 TransactionEnd::Failed { job, failed, slow } => {
-                    self.permits +=
-                        failed.early.as_ref().and(job).map_or(0, |index| group.jobs.len() - index);
+                    if failed.early.is_some()
+                        && let Some(index) = job
+                    {
+                        self.permits += group.jobs.len() - index;
+                    }
                     if slow {
                         self.context.batch_size.contended(group.jobs.len());
                     }
@@ -101,9 +104,10 @@ impl<S: InboxStore> Lane<S> {
                     self.connection.stop_trying();
                     self.connection.recover(&error, group.reruns).await;
                     // A single lane keeps the order of the whole source.
-                    let dispatch = Some(&self.context.dispatch).filter(|dispatch| dispatch.lanes() > 1);
+                    let dispatch = &self.context.dispatch;
+                    let may_hold = dispatch.lanes() > 1;
                     plan.after_held_claim(group, || {
-                        Some(dispatch?.update(|it, now| it.recheck_delay(took, now)))
+                        may_hold.then(|| dispatch.update(|it, now| it.recheck_delay(took, now)))
                     });
                 }
                 TransactionEnd::Store { error, handled } => {
@@ -140,7 +144,7 @@ impl<S: InboxStore> Lane<S> {
         let began = Instant::now();
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
-            self.next = is_wanted.then(|| begin_ahead(self.index, context)).flatten();
+            self.next = if is_wanted { begin_ahead(self.index, context) } else { None };
             self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(|job| job.id.clone())
         };
         let ended = self.connection.transact(handler, jobs, &mut next).await?;

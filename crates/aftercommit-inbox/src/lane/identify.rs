@@ -80,7 +80,8 @@ pub(super) fn for_handler(
     // Cloned only if something changes.
     if is_generated || settings.ids.source != IdSource::Native {
         let mut copy = Arc::unwrap_or_clone(message).with_resolved_id(id.clone());
-        if (copy.id.is_none() || position::is_substituted(&copy)) && !is_generated {
+        let lacks_own_id = copy.id.is_none() || position::is_substituted(&copy);
+        if lacks_own_id && !is_generated {
             copy.id = Some(id.to_string().into());
         }
         message = Arc::new(copy);

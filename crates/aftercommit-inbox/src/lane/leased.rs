@@ -67,10 +67,8 @@ impl<S: InboxStore> Lane<S> {
         if let Some(remaining) = stored_rows(&job.deliveries).find_map(|row| grace(row.taken_over_at?)) {
             return Err(in_flight(remaining));
         }
-        if self.wait_for_rate_limit(std::slice::from_ref(job)).await.is_none()
-            || self.context.stop.is_cancelled()
-            || job.is_lost()
-        {
+        self.wait_for_rate_limit(std::slice::from_ref(job)).await.ok_or(Verdict::Stopped)?;
+        if self.context.stop.is_cancelled() || job.is_lost() {
             return Err(Verdict::Stopped);
         }
         let key = Arc::new(LeaseKey::new(self.context.consumer.clone(), job.id.clone()));
@@ -138,7 +136,8 @@ impl<S: InboxStore> Lane<S> {
     async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
         // The group's leader needs a connection, so members that kept theirs could wait for ever.
         self.connection.release().await;
-        let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
+        let started_at = Instant::now();
+        let (group, reply) = leasing.groups.join(Arc::clone(key));
         if let Some(group) = group
             && let Err(error) = self.lead(leasing, group).await
         {
@@ -195,7 +194,8 @@ impl<S: InboxStore> Lane<S> {
         drop(calling);
         match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
             Ok(completion) => {
-                (job.has_effect, self.outage) = (true, None);
+                job.has_effect = true;
+                self.outage = None;
                 self.connection.is_completing = true;
                 self.run_transactions(&completion, vec![job]).instrument(span).await;
                 self.connection.is_completing = false;
@@ -233,7 +233,9 @@ impl<S: InboxStore> Lane<S> {
 
     /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
     pub(super) async fn retry_completion(&mut self, done: &mut Vec<(Job, Verdict)>) -> Option<Job> {
-        let (held, (job, verdict), context) = (self.held.as_mut()?, done.last_mut()?, &*self.context);
+        let held = self.held.as_mut()?;
+        let (job, verdict) = done.last_mut()?;
+        let context = &*self.context;
         let backoff = match verdict {
             Verdict::Busy | Verdict::InFlight(_) => outage_backoff(0),
             Verdict::Failed(failed) if !failed.broke_transaction && !failed.is_caused_by::<NotHeld>() => {
@@ -263,7 +265,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Spends all attempts while the lease is still held, so that no other delivery repeats the call.
     async fn abandon_completion(&mut self, job: &Job, failed: &mut Failed) {
-        (failed.is_final, failed.early) = (true, None);
+        failed.is_final = true;
+        failed.early = None;
         failed.error = format!("{}; {CALL_SUCCEEDED}", failed.error);
         while let Some(failures) = self.spend_attempt(job, &failed.error).await {
             failed.recorded.get_or_insert_with(|| Box::new(failures));

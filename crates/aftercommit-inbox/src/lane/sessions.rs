@@ -43,8 +43,13 @@ impl<T: Session + 'static> Sessions<T> {
         let max = store.max_sessions().clamp(1, Semaphore::MAX_PERMITS);
         let mut shared = lock(&state.budget);
         let budget = shared.as_ref().and_then(|it| it.upgrade()?.downcast().ok()).unwrap_or_else(|| {
-            let (queue, waiting, idle) = Default::default();
-            Arc::new(Budget { max, permits: Arc::new(Semaphore::new(max)), queue, waiting, idle })
+            Arc::new(Budget {
+                max,
+                permits: Arc::new(Semaphore::new(max)),
+                queue: tokio::sync::Mutex::default(),
+                waiting: Arc::default(),
+                idle: Mutex::default(),
+            })
         });
         *shared = Some(Arc::<Budget<T>>::downgrade(&budget));
         Self { budget, keeps_last, permit: None, is_reused: false }
@@ -97,7 +102,8 @@ impl<T: Session + 'static> Sessions<T> {
             // A lost session, as in `take`.
             idle.iter_mut().for_each(Vec::clear);
         }
-        (self.permit, self.is_reused) = (None, false);
+        self.permit = None;
+        self.is_reused = false;
     }
 }
 

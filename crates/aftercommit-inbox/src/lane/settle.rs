@@ -97,7 +97,8 @@ impl<S: InboxStore> Lane<S> {
     /// Records a failure after its transaction has ended, and gathers what the decision needs. Returns `None` on shutdown.
     async fn record(&mut self, job: &Job, mut failed: Failed) -> Option<Reason> {
         // A handler's own COMMIT clears the lease too, and the lookup below finds its inbox record.
-        if !self.release_lease().await? && !failed.broke_transaction {
+        let was_taken_over = !self.release_lease().await?;
+        if was_taken_over && !failed.broke_transaction {
             return Some(Reason::InFlight(self.lease_lost(&failed)));
         }
         let context = &*self.context;
@@ -135,9 +136,9 @@ impl<S: InboxStore> Lane<S> {
         };
         let broke_transaction = failed.broke_transaction;
         let mut reason = Reason::Attempt(failed, failures, Recorded::No);
-        if (broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. }))
-            && let Reason::Attempt(failed, _, recorded) = &mut reason
-        {
+        let needs_lookup =
+            broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. });
+        if needs_lookup && let Reason::Attempt(failed, _, recorded) = &mut reason {
             *recorded = self.connection.call(&job.id, find_record).await?;
             match recorded {
                 Recorded::No => {}

@@ -74,7 +74,9 @@ impl<S: InboxStore> Transaction<'_, S> {
         }
         match session.rollback().await {
             Ok(()) => {
-                if let (true, TransactionEnd::Failed { failed, .. }) = (session.had_conflict(), &ended) {
+                if session.had_conflict()
+                    && let TransactionEnd::Failed { failed, .. } = &ended
+                {
                     let error = StoreError::new(Fault::Conflict, &failed.error);
                     ended = TransactionEnd::Store { error, handled: true };
                 }

@@ -177,15 +177,18 @@ impl Breaker {
     pub(super) fn grant_probe(&mut self, delivery: DeliveryId, now: Instant) -> bool {
         let is_due = self.next_probe <= now;
         if is_due {
-            (self.probe, self.next_probe) =
-                (Some(delivery), now + probe_delay(&self.retry) / PROBES_PER_DELAY);
+            self.probe = Some(delivery);
+            self.next_probe = now + probe_delay(&self.retry) / PROBES_PER_DELAY;
         }
         is_due
     }
 
     /// If the message ran as a probe, forgets it and makes the next probe due.
     pub(super) fn refund_probe(&mut self, id: &MessageId, now: Instant) -> bool {
-        let was_probe = self.is_open() && self.failed_at.remove(&hash(id)).is_some();
+        if !self.is_open() {
+            return false;
+        }
+        let was_probe = self.failed_at.remove(&hash(id)).is_some();
         if was_probe {
             self.next_probe = now;
         }
@@ -194,8 +197,14 @@ impl Breaker {
 
     /// Whether a job runs although the breaker is open: it has not failed yet, or is the probe.
     pub(super) fn may_run(&mut self, job: &Job) -> bool {
-        !self.failed_at.contains_key(&hash(job.counter_key()))
-            || self.probe.take_if(|probe| job.deliveries.iter().any(|it| it.id() == *probe)).is_some()
+        if !self.failed_at.contains_key(&hash(job.counter_key())) {
+            return true;
+        }
+        let is_probe = job.deliveries.iter().any(|it| Some(it.id()) == self.probe);
+        if is_probe {
+            self.probe = None;
+        }
+        is_probe
     }
 
     /// Records that the source's failing messages are still being retried, on any instance.
@@ -229,7 +238,10 @@ impl Breaker {
 
     fn close(&mut self, now: Instant) {
         if self.failures > 0 {
-            (self.failures, self.new_failures, self.failing, self.next_start) = (0, 0, None, now);
+            self.failures = 0;
+            self.new_failures = 0;
+            self.failing = None;
+            self.next_start = now;
             self.has_lasting_failure = false;
             self.check(false, now);
         }

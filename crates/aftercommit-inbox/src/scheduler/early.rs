@@ -8,6 +8,7 @@ use aftercommit_core::{
 };
 use tokio::time::Instant;
 
+use super::amount::Amount;
 use crate::failures::Gap;
 use crate::job::is_retry_copy;
 use crate::settle::action::Action;
@@ -74,7 +75,8 @@ impl EarlyEvents {
         let current = Progress { last_applied, since: now, seen_at: now };
         let known = self.progress.entry(aggregate.to_owned()).or_insert(current);
         if known.last_applied != last_applied {
-            (*known, self.active_at) = (current, now);
+            *known = current;
+            self.active_at = now;
         }
         known.seen_at = now;
     }
@@ -142,30 +144,30 @@ impl EarlyEvents {
         ready
     }
 
-    /// Takes the events that have been held for too long, and the stalled ones beyond `room`, which is a number and a size.
-    pub(super) fn take_surplus(&mut self, room: (usize, usize), now: Instant) -> Vec<(Delivery, Action)> {
+    /// Takes the events that have been held for too long, and the stalled ones beyond `room`.
+    pub(super) fn take_surplus(&mut self, room: Amount, now: Instant) -> Vec<(Delivery, Action)> {
         let mut events = std::mem::take(&mut self.events);
         let mut surplus = Vec::new();
         // Those that are likely to run first are kept.
         events.sort_by_cached_key(|event| (self.stalled_for(&event.gap, now), event.gap.sequence));
-        let ((max_events, max_bytes), mut bytes) = (room, 0);
+        let mut bytes = 0;
         for event in events {
             let held = now - event.held_at;
             let stalled = self.stalled_for(&event.gap, now);
             let has_returned = has_returned(&event.delivery);
             let size = event.delivery.message.size();
-            let is_surplus = (self.events.len() >= max_events || bytes + size > max_bytes)
-                && stalled.max(now - self.active_at) >= MAX_STALL;
+            let fits = self.events.len() < room.count && bytes + size <= room.bytes;
+            let is_surplus = !fits && stalled.max(now - self.active_at) >= MAX_STALL;
             let max_hold = match self.capabilities.order {
                 Order::PerKey if !has_returned => MAX_ORDERED_HOLD,
                 _ => self.capabilities.delay.longest().clamp(MIN_CYCLE, MAX_HOLD),
             };
-            if let (true, Some(tier)) = (is_surplus, self.shortest_tier) {
+            let max_surplus_hold = (stalled / 60).clamp(MIN_CYCLE, MAX_STALL);
+            let is_held_too_long = held >= max_hold || (is_surplus && held >= max_surplus_hold);
+            let needs_first_return = !has_returned && (is_surplus || stalled >= event.timeout);
+            if is_surplus && let Some(tier) = self.shortest_tier {
                 surplus.push(self.requeue(event, tier));
-            } else if held >= max_hold
-                || is_surplus && held >= (stalled / 60).clamp(MIN_CYCLE, MAX_STALL)
-                || !has_returned && (is_surplus || stalled >= event.timeout)
-            {
+            } else if is_held_too_long || needs_first_return {
                 surplus.push(self.requeue(event, Duration::ZERO));
             } else {
                 bytes += size;

@@ -11,6 +11,7 @@ use aftercommit_core::key_rule::keyless_partition;
 use aftercommit_core::{Delivery, DeliveryId, Message};
 use tokio::time::Instant;
 
+use super::amount::Amount;
 use super::breaker::Breaker;
 use super::queues::{Queues, key_of};
 use crate::dispatch::DeadLetterGuard;
@@ -155,9 +156,9 @@ impl Holds {
     }
 
     /// The number and the size of the deliveries that are not lost.
-    pub(super) fn size(&self) -> (usize, usize) {
+    pub(super) fn size(&self) -> Amount {
         let live = self.deliveries().filter(|delivery| !delivery.is_lost());
-        live.fold((0, 0), |(count, bytes), delivery| (count + 1, bytes + delivery.message.size()))
+        live.fold(Amount::default(), |sum, delivery| sum.plus_one(delivery.message.size()))
     }
 
     /// Stored rows are left out, because the database reports those.

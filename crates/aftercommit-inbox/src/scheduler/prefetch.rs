@@ -6,6 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{Capabilities, Delay, Delivery, Message, Redelivered};
 use tokio::time::Instant;
 
+use super::amount::Amount;
 use super::holds::Holds;
 
 /// How long a released delivery is remembered after its delay. Its redelivery would otherwise be taken for that of another copy.
@@ -60,10 +61,9 @@ impl Prefetch {
         }
     }
 
-    /// The number and the size of the deliveries.
-    fn used(&self, holds: &Holds, now: Instant) -> (usize, usize) {
+    fn used(&self, holds: &Holds, now: Instant) -> Amount {
         let released = self.released.iter().filter(|it| it.due > now);
-        released.fold(holds.size(), |(count, bytes), it| (count + 1, bytes + it.bytes))
+        released.fold(holds.size(), |sum, it| sum.plus_one(it.bytes))
     }
 
     /// The part of the memory budget that is for deliveries.
@@ -73,14 +73,17 @@ impl Prefetch {
 
     /// Whether they use less than `1 / divisor` of what the source may deliver.
     pub(super) fn is_below(&self, divisor: usize, holds: &Holds, now: Instant) -> bool {
-        let (count, bytes) = self.used(holds, now);
+        let Amount { count, bytes } = self.used(holds, now);
         count * divisor < self.capabilities.prefetch && bytes * divisor < self.max_bytes()
     }
 
     /// The number and the size of the early events that fit beside them in half of what the source may deliver.
-    pub(super) fn room_for_early(&self, holds: &Holds, now: Instant) -> (usize, usize) {
-        let (count, bytes) = self.used(holds, now);
-        ((self.capabilities.prefetch / 2).saturating_sub(count), (self.max_bytes() / 2).saturating_sub(bytes))
+    pub(super) fn room_for_early(&self, holds: &Holds, now: Instant) -> Amount {
+        let Amount { count, bytes } = self.used(holds, now);
+        Amount {
+            count: (self.capabilities.prefetch / 2).saturating_sub(count),
+            bytes: (self.max_bytes() / 2).saturating_sub(bytes),
+        }
     }
 
     /// Returns the health reason if they occupy every prefetch slot, or the memory budget's half for deliveries.
@@ -88,17 +91,18 @@ impl Prefetch {
         let Capabilities { prefetch, memory_budget, .. } = self.capabilities;
         // A source may keep the last fifth for its other partitions.
         let usable = |limit: usize| if self.is_partitioned { limit - limit / 5 } else { limit };
-        let full = match self.used(holds, now) {
-            (slots, _) if slots >= prefetch => format!("all {prefetch} prefetch slots hold"),
-            (slots, _) if slots >= usable(prefetch) => format!("{slots} of {prefetch} prefetch slots hold"),
-            (_, bytes) => {
-                let budget = memory_budget.filter(|_| bytes >= usable(self.max_bytes()))?;
-                format!("the memory budget of {budget} bytes is used by")
-            }
+        let Amount { count: slots, bytes } = self.used(holds, now);
+        let full = if slots >= prefetch {
+            format!("all {prefetch} prefetch slots hold")
+        } else if slots >= usable(prefetch) {
+            format!("{slots} of {prefetch} prefetch slots hold")
+        } else {
+            let budget = memory_budget.filter(|_| bytes >= usable(self.max_bytes()))?;
+            format!("the memory budget of {budget} bytes is used by")
         };
         let effect =
             if self.is_partitioned { "a partition is blocked" } else { "no message can be received" };
-        let behind = if holds.size().0 > 0 { " or behind a blocked key" } else { "" };
+        let behind = if holds.size().count > 0 { " or behind a blocked key" } else { "" };
         let due = self.released.iter().map(|it| it.due).filter(|due| *due > now).chain(holds.next_due());
         let next = due.min().map(|due| format!("; the next retry is due in {} s", (due - now).as_secs() + 1));
         Some(format!("{effect}: {full} messages waiting for a retry{behind}{}", next.unwrap_or_default()))
@@ -130,7 +134,7 @@ mod tests {
         let later = now + MINUTE * 2;
         prefetch.record_release(MINUTE, &Message::new("other"), later);
         prefetch.record_delivery(&redelivery(late));
-        assert_eq!(prefetch.used(&holds, later).0, 1);
+        assert_eq!(prefetch.used(&holds, later).count, 1);
     }
 
     #[test]
@@ -141,7 +145,7 @@ mod tests {
         prefetch.record_release(MINUTE, &message, now);
         prefetch.record_release(MINUTE, &Message::new("other"), now + MINUTE);
         prefetch.record_delivery(&redelivery(message));
-        assert_eq!(prefetch.used(&holds, now + MINUTE).0, 2);
+        assert_eq!(prefetch.used(&holds, now + MINUTE).count, 2);
     }
 
     fn prefetch(delay: Delay) -> (Prefetch, Holds, Instant) {
@@ -184,7 +188,8 @@ mod tests {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
         let room = [0, 1, 5].map(|retries| {
             (0..retries).for_each(|_| prefetch.record_release(MINUTE, &sized(10), now));
-            prefetch.room_for_early(&holds, now)
+            let room = prefetch.room_for_early(&holds, now);
+            (room.count, room.bytes)
         });
         assert_eq!(room, [(5, 25), (4, 15), (0, 0)]);
     }
@@ -193,6 +198,6 @@ mod tests {
     fn retries_held_by_the_broker_occupy_no_slot() {
         let (mut prefetch, holds, now) = prefetch(Delay::Native { longest: MINUTE });
         (0..20).for_each(|_| prefetch.record_release(MINUTE, &sized(1), now));
-        assert_eq!(prefetch.used(&holds, now), (0, 0));
+        assert_eq!(prefetch.used(&holds, now), Amount::default());
     }
 }

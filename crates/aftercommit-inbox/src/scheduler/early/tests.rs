@@ -39,7 +39,10 @@ fn surplus(held: &mut EarlyEvents) -> Vec<String> {
         Action::MoveToTier { delay, .. } => format!("{} for {} s", id(&delivery), delay.as_secs()),
         other => panic!("{other:?}"),
     };
-    held.take_surplus((2, usize::MAX), Instant::now()).into_iter().map(describe).collect()
+    held.take_surplus(Amount { count: 2, bytes: usize::MAX }, Instant::now())
+        .into_iter()
+        .map(describe)
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,7 +79,10 @@ async fn room_limits_the_number_and_the_size() {
     insert(&mut held, "a", &[2, 3]);
     advance(MAX_STALL).await;
     let rooms = [(2, usize::MAX), (1, usize::MAX), (1, 0)];
-    assert_eq!(rooms.map(|room| held.take_surplus(room, Instant::now()).len()), [0, 1, 1]);
+    assert_eq!(
+        rooms.map(|(count, bytes)| held.take_surplus(Amount { count, bytes }, Instant::now()).len()),
+        [0, 1, 1]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -37,7 +37,7 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
     dispatch.push([connection.delivery("5", "k")]);
     dispatch.push([delivery("without", None)]);
     assert_eq!(take(&dispatch), ["other", "without"]);
-    assert_eq!(dispatch.lock().holds.size().0, 5);
+    assert_eq!(dispatch.lock().holds.size().count, 5);
     assert_eq!(dispatch.lock().holds.next_due(), Some(Instant::now() + MINUTE));
 
     let start = Instant::now();
@@ -54,7 +54,7 @@ async fn held_deliveries_are_lost_with_their_connection() {
     let connection = Connection::default();
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
-    assert_eq!(dispatch.lock().holds.size().0, 0, "lost deliveries use no prefetch slot");
+    assert_eq!(dispatch.lock().holds.size().count, 0, "lost deliveries use no prefetch slot");
     let connection = Connection::default();
     dispatch.push([connection.delivery("1", "k")]);
     dispatch.push([connection.delivery("2", "k")]);
