@@ -33,7 +33,8 @@ use crate::lane::transaction::claim;
 use crate::metrics::outcome::Outcome;
 use crate::settings::Settings;
 use crate::settle::action::Action;
-use crate::store::{Fault, InboxStore, Session, StoreError};
+use crate::store::erased::{AnySession, AnyStore};
+use crate::store::{Fault, StoreError};
 
 const CAUSE: &str = "the message cannot be told from an identical member of its producer's batch, so it may already be applied; \
     replay it if its effect is missing, and have the producer set a message id";
@@ -93,7 +94,7 @@ fn acknowledgement_id(member: &BatchMember) -> Result<MessageId, StoreError> {
 
 /// Returns those of these records that exist.
 async fn find<'a>(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     ids: BTreeSet<&'a MessageId>,
 ) -> Result<BTreeSet<&'a MessageId>, StoreError> {
@@ -171,7 +172,7 @@ impl Received {
 
 /// Writes the members' records in one transaction, and returns those that are new, sorted.
 async fn write(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     members: &[Received],
 ) -> Result<Vec<MessageId>, StoreError> {
@@ -200,7 +201,7 @@ async fn write(
 
 /// Decides [`State::is_ambiguous`].
 async fn check_received(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     members: &[Received],
 ) -> Result<(), StoreError> {
@@ -227,7 +228,7 @@ enum Finding {
 
 /// It covers a member that was received alone or before the evidence.
 async fn check_duplicates(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     members: &[(&BatchMember, &Delivery)],
 ) -> Result<Vec<Finding>, StoreError> {
@@ -258,7 +259,7 @@ type Check = dyn Fn(Vec<Received>) -> BoxFuture<'static, Result<(), StoreError>>
 pub(crate) struct Receipts(Box<Check>);
 
 impl Receipts {
-    pub(crate) fn new<S: InboxStore>(store: Arc<S>, consumer: ConsumerName, stop: CancellationToken) -> Self {
+    pub(crate) fn new(store: Arc<dyn AnyStore>, consumer: ConsumerName, stop: CancellationToken) -> Self {
         Self(Box::new(move |members| {
             let store = Arc::clone(&store);
             let consumer = consumer.clone();
@@ -266,7 +267,7 @@ impl Receipts {
             Box::pin(async move {
                 let stopped = || StoreError::new(Fault::Unavailable, "the consumer is stopping");
                 let mut session = stop.run_until_cancelled(store.open()).await.ok_or_else(stopped)??;
-                check_received(&mut session, &consumer, &members).await.inspect_err(|_| session.discard())
+                check_received(&mut *session, &consumer, &members).await.inspect_err(|_| session.discard())
             })
         }))
     }
@@ -306,8 +307,8 @@ impl Receipts {
 }
 
 /// Takes the duplicates out of their jobs that are to be dead-lettered or checked again.
-pub(crate) async fn remove_ambiguous<S: InboxStore>(
-    connection: &mut Connection<S>,
+pub(crate) async fn remove_ambiguous(
+    connection: &mut Connection,
     context: &Context,
     decided: &mut [(Job, Verdict)],
 ) {

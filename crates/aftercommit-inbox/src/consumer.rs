@@ -25,6 +25,7 @@ use crate::scheduler::breaker::Selection;
 use crate::settings::Settings;
 use crate::settle::parked::{OnDeadLetter, Parked};
 use crate::store::InboxStore;
+use crate::store::erased::AnyStore;
 
 /// A transactional inbox consumer, configured and ready to start on any broker.
 ///
@@ -51,10 +52,25 @@ use crate::store::InboxStore;
 /// ```
 pub struct Consumer<S: InboxStore> {
     pub(crate) store: Arc<S>,
-    pub(crate) mode: Arc<Mode<S>>,
+    pub(crate) mode: Arc<Mode>,
     pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
     pub(crate) settings: Settings,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
+}
+
+/// A [`Consumer`] that is starting or running, and no longer needs the type of its store.
+pub(crate) struct AnyConsumer {
+    pub(crate) store: Arc<dyn AnyStore>,
+    pub(crate) mode: Arc<Mode>,
+    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+    pub(crate) settings: Settings,
+    pub(crate) on_dead_letter: Option<OnDeadLetter>,
+}
+
+impl AnyConsumer {
+    pub(crate) fn retention_age(&self) -> Option<Duration> {
+        self.retention.as_ref().map(|(retention, _)| retention.age)
+    }
 }
 
 /// Clones share the store and the handler. Start a clone to be able to repeat a failed start.
@@ -85,7 +101,7 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn new(store: S, handler: impl Handler<S>) -> Self {
         let handler: Arc<dyn Handler<S>> = Arc::new(handler);
-        let mut consumer = Self::with(store, AnyHandler::Single(Arc::clone(&handler)));
+        let mut consumer = Self::with(store, AnyHandler::Single(Box::new(Arc::clone(&handler))));
         consumer.settings.hooks.ignored_by_handler =
             Some(Arc::new(move |message| handler.circuit_breaker_ignores(message)));
         consumer
@@ -95,7 +111,8 @@ impl<S: InboxStore> Consumer<S> {
     /// [`max_batch`](Self::max_batch) changes the number and describes what the messages share.
     #[must_use]
     pub fn batch(store: S, handler: impl BatchHandler<S>) -> Self {
-        Self::with(store, AnyHandler::Batch(Arc::new(handler))).max_batch(50)
+        let handler: Arc<dyn BatchHandler<S>> = Arc::new(handler);
+        Self::with(store, AnyHandler::Batch(Box::new(handler))).max_batch(50)
     }
 
     /// Creates a consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The
@@ -135,7 +152,7 @@ impl<S: InboxStore> Consumer<S> {
         Self { store, mode: Arc::new(Mode::Leased(leasing)), retention: None, settings, on_dead_letter: None }
     }
 
-    fn with(store: S, handler: AnyHandler<S>) -> Self {
+    fn with(store: S, handler: AnyHandler) -> Self {
         let mode = Arc::new(Mode::Transactional(handler));
         let settings = Settings::default();
         Self { store: Arc::new(store), mode, retention: None, settings, on_dead_letter: None }

@@ -17,12 +17,14 @@ pub use self::builder::DeduplicatorBuilder;
 pub use self::error::OnceError;
 use self::in_flight::InFlight;
 use crate::backoff::conflict_backoff;
+use crate::erase::downcast;
 use crate::handler::call::lost_connection;
 use crate::lane::sessions::Sessions;
 use crate::lane::transaction::claim;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
-use crate::store::{InboxStore, PartlyApplied, Session, is_caused_by};
+use crate::store::erased::AnySession;
+use crate::store::{InboxStore, PartlyApplied, is_caused_by};
 
 /// Runs a closure once per id, in the transaction that records the id in the inbox. Cheap to clone.
 ///
@@ -50,7 +52,7 @@ struct Shared<S: InboxStore> {
     store: Arc<S>,
     consumer: ConsumerName,
     deadline: Duration,
-    sessions: Sessions<S::Session>,
+    sessions: Sessions,
     lanes: Semaphore,
     in_flight: InFlight,
     metrics: Arc<Metrics>,
@@ -115,7 +117,7 @@ impl<S: InboxStore> Shared<S> {
             lane.put(Some(session), true);
             return Ok(None);
         }
-        let called = timeout(remaining(), effect(session.connection())).await;
+        let called = timeout(remaining(), effect(downcast(session.connection())?)).await;
         match called.map_err(expired)? {
             Ok(value) => {
                 session.prove_and_commit(&self.consumer, &[id]).await?;
@@ -150,17 +152,17 @@ impl<S: InboxStore> Shared<S> {
     /// Begins a transaction and claims the id. Returns whether the claim is new.
     async fn claim(
         &self,
-        mut idle: Option<S::Session>,
+        mut idle: Option<Box<dyn AnySession>>,
         id: &MessageId,
-    ) -> Result<(S::Session, bool), StoreError> {
+    ) -> Result<(Box<dyn AnySession>, bool), StoreError> {
         let mut conflicts = 0;
         loop {
             let is_reused = idle.is_some();
             let mut session = match idle.take() {
                 Some(session) => session,
-                None => self.store.open().await?,
+                None => Box::new(self.store.open().await?),
             };
-            let error = match claim(&mut session, &self.consumer, &[id]).await {
+            let error = match claim(&mut *session, &self.consumer, &[id]).await {
                 Ok(claimed) => return Ok((session, claimed == [true])),
                 Err(error) => error,
             };

@@ -39,16 +39,15 @@ use crate::health::gate::Paused;
 use crate::job::{Failed, Job, PreparedBatch};
 use crate::lease::heartbeat::Held;
 use crate::scheduler::Scheduler;
-use crate::store::InboxStore;
 
 /// How often a waiting lane drops lost deliveries, for which a rebalance may be waiting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) struct Lane<S: InboxStore> {
+pub(crate) struct Lane {
     index: usize,
     context: Arc<Context>,
-    mode: Arc<Mode<S>>,
-    connection: Connection<S>,
+    mode: Arc<Mode>,
+    connection: Connection,
     /// Set from an infrastructure failure until its message has another result, with the number of reruns.
     outage: Option<(Paused, u32)>,
     /// In lease mode, the lease of the current message.
@@ -69,13 +68,8 @@ pub(crate) struct Lane<S: InboxStore> {
     next: Option<PreparedBatch>,
 }
 
-impl<S: InboxStore> Lane<S> {
-    pub(crate) fn new(
-        index: usize,
-        context: Arc<Context>,
-        mode: Arc<Mode<S>>,
-        connection: Connection<S>,
-    ) -> Self {
+impl Lane {
+    pub(crate) fn new(index: usize, context: Arc<Context>, mode: Arc<Mode>, connection: Connection) -> Self {
         Self {
             connection,
             index,

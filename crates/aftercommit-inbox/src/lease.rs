@@ -22,7 +22,7 @@ use aftercommit_core::Message;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use completion::{Ignore, Leasing};
+pub(crate) use completion::Leasing;
 pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub use router::{LeaseRouter, RouteOutput};
 pub(crate) use store::new_token;

@@ -29,6 +29,7 @@ pub mod deployment;
 mod dispatch;
 mod early;
 mod environment;
+mod erase;
 mod error;
 pub mod evidence;
 pub mod failures;

@@ -34,7 +34,7 @@ const LINGER: Duration = Duration::from_millis(8);
 /// The parts of the health check that are down while the broker refuses a copy.
 pub(crate) const COPY_PARTS: [&str; 2] = ["dead letters", "tiers"];
 
-/// Resets a message's counters. A callback, so that the settler does not depend on the store's type.
+/// Resets a message's counters.
 pub(crate) type ResetAttempts = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;
 
 pub(crate) struct Dependencies {

@@ -1,5 +1,6 @@
 //! The database interface of the inbox.
 
+pub(crate) mod erased;
 mod into_inbox;
 
 use std::any::Any;
@@ -13,6 +14,7 @@ pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use self::erased::AnySession;
 pub use self::into_inbox::IntoInbox;
 use crate::control::ConsumerControl;
 pub use crate::failures::record::Failures;
@@ -481,7 +483,7 @@ fn no_savepoints() -> StoreError {
     StoreError::new(Fault::Refused, what)
 }
 
-pub(crate) fn failures_of(session: &mut impl Session) -> Result<&mut dyn FailureSession, StoreError> {
+pub(crate) fn failures_of(session: &mut dyn AnySession) -> Result<&mut dyn FailureSession, StoreError> {
     let what = "the session cannot store failures; implement or forward Session::failures";
     session.failures().ok_or_else(|| StoreError::new(Fault::Schema, what))
 }

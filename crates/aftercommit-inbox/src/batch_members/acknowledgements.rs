@@ -10,7 +10,8 @@ use super::{acknowledgement_id, ambiguity, member};
 use crate::lane::transaction::claim;
 use crate::panic::lock;
 use crate::settings::Settings;
-use crate::store::{InboxStore, Session, StoreError};
+use crate::store::StoreError;
+use crate::store::erased::{AnySession, AnyStore};
 
 type Write = dyn Fn(Vec<MessageId>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;
 
@@ -23,13 +24,13 @@ pub(crate) struct Acknowledgements {
 }
 
 impl Acknowledgements {
-    pub(crate) fn new<S: InboxStore>(store: Arc<S>, consumer: ConsumerName, settings: Settings) -> Self {
+    pub(crate) fn new(store: Arc<dyn AnyStore>, consumer: ConsumerName, settings: Settings) -> Self {
         let write: Box<Write> = Box::new(move |ids| {
             let store = Arc::clone(&store);
             let consumer = consumer.clone();
             Box::pin(async move {
                 let mut session = store.open().await?;
-                insert(&mut session, &consumer, &ids).await.inspect_err(|_| session.discard())
+                insert(&mut *session, &consumer, &ids).await.inspect_err(|_| session.discard())
             })
         });
         Self { settings, write, waiting: Mutex::default(), unwritten: tokio::sync::Mutex::default() }
@@ -62,7 +63,7 @@ impl Acknowledgements {
 }
 
 async fn insert(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     ids: &[MessageId],
 ) -> Result<(), StoreError> {

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::{Arc, Once};
 
-use aftercommit_core::{Broker, ConfigError, Fault, Subscription};
+use aftercommit_core::{BoxFuture, Broker, ConfigError, Fault, Subscription};
 
-use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::handle::Running;
 use crate::consumer::worker::{Shared, Worker};
+use crate::consumer::{AnyConsumer, Consumer};
 use crate::deployment::has_inbox;
 use crate::deployment::rebuild::Rebuild;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
@@ -59,7 +59,9 @@ impl<S: InboxStore> Consumer<S> {
         broker: Arc<dyn Broker>,
         subscriptions: impl IntoIterator<Item = Subscription>,
     ) -> Result<Running, ConsumerError> {
-        start(self, broker, Vec::from_iter(subscriptions)).await
+        let Self { store, mode, retention, settings, on_dead_letter } = self;
+        let consumer = AnyConsumer { store, mode, retention, settings, on_dead_letter };
+        start_boxed(consumer, broker, Vec::from_iter(subscriptions)).await
     }
 
     /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
@@ -113,8 +115,17 @@ impl<S: InboxStore> Consumer<S> {
     }
 }
 
-async fn start<S: InboxStore>(
-    mut consumer: Consumer<S>,
+/// An `async fn` would be compiled again in the caller's crate, and with it the lanes.
+fn start_boxed(
+    consumer: AnyConsumer,
+    broker: Arc<dyn Broker>,
+    subscriptions: Vec<Subscription>,
+) -> BoxFuture<'static, Result<Running, ConsumerError>> {
+    Box::pin(start(consumer, broker, subscriptions))
+}
+
+async fn start(
+    mut consumer: AnyConsumer,
     broker: Arc<dyn Broker>,
     mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
@@ -133,7 +144,7 @@ async fn start<S: InboxStore>(
     }
     let routes = consumer.mode.routes();
     if routes.is_none() && consumer.settings.checks_types == Some(true) {
-        consumer.settings.mixed_types = Some(Arc::new(MixedTypes::new(consumer.is_leased())));
+        consumer.settings.mixed_types = Some(Arc::new(MixedTypes::new(consumer.mode.is_leased())));
     }
     let mut startup = Startup::begin(&consumer, &*broker, &subscriptions).await?;
     consumer.settings.ticks = Ticks(consumer.store.shared_state().first_tick);
@@ -180,11 +191,11 @@ fn check_distinct(subscriptions: &[Subscription]) -> Result<(), ConfigError> {
 }
 
 /// Divides the pool and the memory budget equally among the subscriptions, and sets their prefetch.
-fn share_limits<S: InboxStore>(
-    consumer: &Consumer<S>,
+fn share_limits(
+    consumer: &AnyConsumer,
     subscriptions: &mut [Subscription],
 ) -> Result<Vec<Sizes>, ConfigError> {
-    let Consumer { store, mode, settings, .. } = consumer;
+    let AnyConsumer { store, mode, settings, .. } = consumer;
     let count = subscriptions.len();
     let share = |subscription: &mut Subscription| {
         let sizes = if mode.is_leased() {
@@ -200,13 +211,13 @@ fn share_limits<S: InboxStore>(
 }
 
 /// Checks a subscription's tables and topology, and reads its pause.
-async fn prepare<S: InboxStore>(
-    shared: Arc<Shared<S>>,
+async fn prepare(
+    shared: Arc<Shared>,
     mut subscription: Subscription,
     instance: &str,
     sizes: Sizes,
     shares_inbox: bool,
-) -> Result<(Worker<S>, Maintenance), ConsumerError> {
+) -> Result<(Worker, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
     let mut settings = consumer.settings.clone();
     if subscription.requires_order && !settings.ordered_keyless {
@@ -234,7 +245,7 @@ async fn prepare<S: InboxStore>(
         return Err(ConsumerError::Topology(refused));
     }
     let name = format!("{} on {}", subscription.consumer, subscription.source);
-    let Consumer { store, retention, mode, .. } = consumer;
+    let AnyConsumer { store, retention, mode, .. } = consumer;
     let limits = Limits {
         lanes: sizes.lanes,
         max_batch: settings.max_batch,

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::batch_members::Receipts;
 use crate::batch_members::acknowledgements::Acknowledgements;
-use crate::consumer::Consumer;
+use crate::consumer::AnyConsumer;
 use crate::consumer::losses::Recorder;
 use crate::consumer::receive_loop::{LaneFailure, ReceiveLoop};
 use crate::consumer::worker::{Opened, Shared, Worker};
@@ -32,9 +32,9 @@ use crate::maintenance;
 use crate::scheduler::Scheduler;
 use crate::scheduler::breaker::Breaker;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
-use crate::store::{InboxStore, Session as _};
+use crate::store::erased::AnyStore;
 
-impl<S: InboxStore> Worker<S> {
+impl Worker {
     /// Cancel safe.
     pub(super) async fn open(&mut self) -> Result<Opened, ConsumerError> {
         let broker = &self.shared.broker;
@@ -63,7 +63,7 @@ impl<S: InboxStore> Worker<S> {
     /// Spawns the lanes, which are idle until the receive loop runs.
     pub(super) fn start_run(&self, opened: Opened) -> ReceiveLoop {
         let Self { shared, subscription, settings, health, metrics, .. } = self;
-        let Shared { consumer: Consumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
+        let Shared { consumer: AnyConsumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
         let Opened { publisher, source } = opened;
         let sizes = self.sizes;
         let storage = self.failures.as_ref().map(Storage::for_run);
@@ -195,7 +195,7 @@ fn warn_of_shortened_delays(retry: &RetryPolicy, has_tiers: bool, longest: Durat
 
 /// Returns the callback that resets a dead-lettered message's counters. It runs outside the lanes, on its own
 /// connection.
-fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> ResetAttempts {
+fn reset_attempts(store: Arc<dyn AnyStore>, consumer: ConsumerName) -> ResetAttempts {
     // One at a time, so that a stream of poison messages cannot exhaust the application's pool.
     let lock = Arc::new(tokio::sync::Mutex::new(()));
     Arc::new(move |id: MessageId| {

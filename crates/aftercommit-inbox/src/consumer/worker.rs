@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
-use crate::consumer::Consumer;
+use crate::consumer::AnyConsumer;
 use crate::consumer::advice::Load;
 use crate::consumer::handle::Running;
 use crate::consumer::receive_loop::ReceiveLoop;
@@ -26,22 +26,21 @@ use crate::metrics::{Metrics, name, source_gauge};
 use crate::rate_limit::Limiter;
 use crate::retention::Intake;
 use crate::settings::{Settings, Sizes};
-use crate::store::InboxStore;
 
 /// How long the last reports to the database may delay a shutdown. Without them, the instance's rows expire.
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the subscriptions of one [`Consumer`] share.
-pub(super) struct Shared<S: InboxStore> {
-    pub(super) consumer: Consumer<S>,
+/// What the subscriptions of one consumer share.
+pub(super) struct Shared {
+    pub(super) consumer: AnyConsumer,
     pub(super) broker: Arc<dyn Broker>,
-    pub(super) sessions: Sessions<S::Session>,
+    pub(super) sessions: Sessions,
     pub(super) limiter: Option<Arc<Limiter>>,
 }
 
 /// A subscription that has passed its checks.
-pub(super) struct Worker<S: InboxStore> {
-    pub(super) shared: Arc<Shared<S>>,
+pub(super) struct Worker {
+    pub(super) shared: Arc<Shared>,
     pub(super) subscription: Subscription,
     /// The consumer's settings, with what this subscription adds to them.
     pub(super) settings: Settings,
@@ -65,7 +64,7 @@ pub(super) struct Opened {
     pub(super) source: Box<dyn Source>,
 }
 
-impl<S: InboxStore> Worker<S> {
+impl Worker {
     /// `opened` is `None` if the subscription starts paused.
     pub(super) fn spawn(mut self, maintenance: Maintenance, opened: Option<Opened>) -> Running {
         let first = opened.map(|opened| self.start_run(opened));

@@ -9,6 +9,7 @@ use aftercommit_core::{
 use super::{Deployment, DeploymentStore};
 use crate::error::ConsumerError;
 use crate::store::InboxStore;
+use crate::store::erased::AnyStore;
 
 /// Who creates the subscriptions' queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +59,8 @@ pub(crate) enum Announced {
 }
 
 impl Announcement {
-    pub(crate) async fn of<S: InboxStore>(
-        store: &S,
+    pub(crate) async fn of(
+        store: &dyn AnyStore,
         broker: &dyn Broker,
         subscriptions: &[Subscription],
         queues: Queues,
@@ -83,8 +84,8 @@ impl Announcement {
         }
     }
 
-    async fn add_new<S: InboxStore>(
-        store: &S,
+    async fn add_new(
+        store: &dyn AnyStore,
         deployments: &dyn DeploymentStore,
         broker: &dyn Broker,
         subscriptions: &[Subscription],
@@ -135,7 +136,7 @@ impl Announcement {
 }
 
 /// Whether the inbox shows that the consumer has handled a message.
-pub(crate) async fn has_inbox(store: &impl InboxStore, consumer: &ConsumerName) -> Result<bool, StoreError> {
+pub(crate) async fn has_inbox(store: &dyn AnyStore, consumer: &ConsumerName) -> Result<bool, StoreError> {
     if !store.is_empty_for(consumer).await? {
         return Ok(true);
     }

@@ -10,13 +10,12 @@ use aftercommit_core::{
 
 use super::announce::{Announced, Announcement, warn_of_missing_record};
 use super::{Deployment, DeploymentStore, Queues, Stage, changes};
-use crate::consumer::Consumer;
+use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::error::ConsumerError;
 use crate::settings::Settings;
-use crate::store::InboxStore;
 
-/// The records of one call of [`Consumer::start_all`].
+/// The records of one call of [`Consumer::start_all`](crate::Consumer::start_all).
 pub(crate) struct Startup {
     control: Option<Arc<dyn ConsumerControl>>,
     /// `None` if the database cannot record deployments.
@@ -34,8 +33,8 @@ pub(crate) struct Details<'a> {
 }
 
 impl Startup {
-    pub(crate) async fn begin<S: InboxStore>(
-        consumer: &Consumer<S>,
+    pub(crate) async fn begin(
+        consumer: &AnyConsumer,
         broker: &dyn Broker,
         subscriptions: &[Subscription],
     ) -> Result<Self, ConsumerError> {
@@ -186,9 +185,9 @@ fn describe_ids(policy: &IdPolicy) -> String {
 }
 
 /// Why a consumer with these settings must not be rebuilt.
-pub(crate) fn rebuild_obstacle<S: InboxStore>(consumer: &Consumer<S>) -> Option<String> {
+pub(crate) fn rebuild_obstacle(consumer: &AnyConsumer) -> Option<String> {
     let settings = &consumer.settings;
-    let reason = if consumer.is_leased() {
+    let reason = if consumer.mode.is_leased() {
         "it has a lease handler, whose calls would be repeated"
     } else if settings.ids.missing == MissingId::GENERATE {
         "it generates ids, so its inbox does not show which messages it has handled"

@@ -67,7 +67,11 @@ impl StoredFailures {
                 "this store cannot keep failures; use letters::DeadLetters for those at the broker",
             )
         };
-        Ok(Self { store: store.failure_admin().ok_or_else(unsupported)?, retention: DEFAULT_RETENTION })
+        store.failure_admin().map(Self::of).ok_or_else(unsupported)
+    }
+
+    pub(crate) const fn of(store: Arc<dyn FailureAdmin>) -> Self {
+        Self { store, retention: DEFAULT_RETENTION }
     }
 
     /// As [`DeadLetters::retention`](crate::letters::DeadLetters::retention). Default: 7 days.

@@ -11,13 +11,12 @@ use super::blocked_keys::BlockedKeys;
 use super::delivery::KeyLease;
 use super::schedule::Schedule;
 use super::{DueRow, FailureStore, LeasedKey, MissingRoute, Scope, StoredFailures, stored_rows};
-use crate::consumer::Consumer;
+use crate::consumer::AnyConsumer;
 use crate::convert::set_ordering_key;
 use crate::error::ConsumerError;
 use crate::lease::new_token;
 use crate::panic::catch;
 use crate::settings::Settings;
-use crate::store::InboxStore;
 
 /// The state that one subscription's lanes and poller share.
 #[derive(Clone)]
@@ -79,14 +78,13 @@ impl Storage {
     }
 
     /// Lets stored messages run again by themselves, if the store can.
-    pub(crate) fn with_auto_replays<S: InboxStore>(
-        self,
-        consumer: &Consumer<S>,
-        retry: &RetryPolicy,
-    ) -> Self {
+    pub(crate) fn with_auto_replays(self, consumer: &AnyConsumer, retry: &RetryPolicy) -> Self {
         // In a test, only the test runs a stored message again.
-        let admin =
-            StoredFailures::new(&*consumer.store).ok().filter(|_| consumer.settings.hooks.test.is_none());
+        let admin = consumer
+            .store
+            .failure_admin()
+            .map(StoredFailures::of)
+            .filter(|_| consumer.settings.hooks.test.is_none());
         let Some(mut admin) = admin else { return self };
         if let Some(age) = consumer.retention_age() {
             admin = admin.retention(age);

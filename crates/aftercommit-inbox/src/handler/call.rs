@@ -9,14 +9,48 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
 
+use crate::erase::{Erased, erased_trait, with_downcast};
 use crate::handler::{BatchHandler, Handled, Handler};
 use crate::panic::panic_text;
 use crate::store::{Fault, InboxStore, StoreError};
 
 /// A type-erased handler of either kind.
-pub(crate) enum AnyHandler<S: InboxStore> {
-    Single(Arc<dyn Handler<S>>),
-    Batch(Arc<dyn BatchHandler<S>>),
+pub(crate) enum AnyHandler {
+    Single(Box<dyn AnySingleHandler>),
+    Batch(Box<dyn AnyBatchHandler>),
+}
+
+pub(crate) type HandlerCall<'a, T> = BoxFuture<'a, Result<T, Failure>>;
+
+erased_trait! {
+    /// A [`Handler`] without the type of its store.
+    trait AnySingleHandler: Send + Sync;
+    impl<S: InboxStore> for Arc<dyn Handler<S>> {
+        fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
+        fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+            (**self).has_route(event_type, version)
+        }
+        fn handle<'a>(&'a self, db: &'a mut Erased, message: &'a Message) -> HandlerCall<'a, Handled> {
+            with_downcast(db, |db| (**self).handle(db, message))
+        }
+    }
+}
+
+erased_trait! {
+    /// A [`BatchHandler`] without the type of its store.
+    trait AnyBatchHandler: Send + Sync;
+    impl<S: InboxStore> for Arc<dyn BatchHandler<S>> {
+        fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
+        fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+            (**self).has_route(event_type, version)
+        }
+        fn may_stop_early(&self) -> bool { (**self).may_stop_early() }
+        fn handle<'a>(&'a self, db: &'a mut Erased, messages: &'a [&'a Message]) -> HandlerCall<'a, Vec<Handled>> {
+            with_downcast(db, |db| (**self).handle(db, messages))
+        }
+    }
 }
 
 /// The reason that a handler call failed.
@@ -27,7 +61,7 @@ pub(crate) enum CallError {
     Interrupted(String),
 }
 
-impl<S: InboxStore> AnyHandler<S> {
+impl AnyHandler {
     /// Whether one call takes many messages, so that a failing call is halved.
     pub(crate) const fn is_batch(&self) -> bool {
         matches!(self, Self::Batch(_))
@@ -41,7 +75,7 @@ impl<S: InboxStore> AnyHandler<S> {
     /// Handles the messages in order, and returns a result for each that was handled.
     pub(crate) async fn call(
         &self,
-        db: &mut S::Connection,
+        db: &mut Erased,
         messages: &[&Message],
         deadline: Option<Duration>,
     ) -> Result<Vec<Handled>, CallError> {
@@ -87,7 +121,7 @@ pub(crate) async fn in_span<T>(
 /// The deadline covers only the handler call. On expiry the caller closes the connection, so a transaction in an
 /// unknown state is never reused.
 pub(crate) async fn call_with_deadline<T>(
-    call: BoxFuture<'_, Result<T, Failure>>,
+    call: HandlerCall<'_, T>,
     deadline: Option<Duration>,
 ) -> Result<T, CallError> {
     let caught = AssertUnwindSafe(call).catch_unwind();

@@ -4,15 +4,14 @@ use aftercommit_core::{Failure, Message};
 
 use crate::handler::call::AnyHandler;
 use crate::lease::Leasing;
-use crate::store::InboxStore;
 
 /// How a consumer calls the application.
-pub(crate) enum Mode<S: InboxStore> {
-    Transactional(AnyHandler<S>),
-    Leased(Leasing<S>),
+pub(crate) enum Mode {
+    Transactional(AnyHandler),
+    Leased(Leasing),
 }
 
-impl<S: InboxStore> Mode<S> {
+impl Mode {
     pub(crate) const fn is_leased(&self) -> bool {
         matches!(self, Self::Leased(_))
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, MessageId, chain, inert};
-use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -15,21 +14,18 @@ use crate::handler::call::AnyHandler;
 use crate::health::Busy;
 use crate::health::gate::Paused;
 use crate::job::Job;
-use crate::store::{Fault, InboxStore, NextClaim, Session as _, StoreError};
+use crate::store::erased::{AnySession, AnyStore, Call};
+use crate::store::{Fault, NextClaim, StoreError};
 
 /// A session call that runs outside the handler's transaction.
-type SessionCall<S, A, T> = for<'a> fn(
-    &'a mut <S as InboxStore>::Session,
-    &'a ConsumerName,
-    &'a A,
-) -> BoxFuture<'a, Result<T, StoreError>>;
+type SessionCall<A, T> = for<'a> fn(&'a mut dyn AnySession, &'a ConsumerName, &'a A) -> Call<'a, T>;
 
-pub(crate) struct Connection<S: InboxStore> {
+pub(crate) struct Connection {
     context: Arc<Context>,
-    pub(super) store: Arc<S>,
-    sessions: Sessions<S::Session>,
+    pub(super) store: Arc<dyn AnyStore>,
+    sessions: Sessions,
     /// Set while the lane has borrowed one that is in a known state.
-    session: Option<S::Session>,
+    session: Option<Box<dyn AnySession>>,
     /// The id that the session's open transaction has claimed ahead.
     claimed_ahead: Option<MessageId>,
     /// How many times in a row the database was unavailable.
@@ -44,11 +40,11 @@ pub(crate) struct Connection<S: InboxStore> {
     pub(super) busy: Busy,
 }
 
-impl<S: InboxStore> Connection<S> {
+impl Connection {
     pub(crate) fn new(
         context: Arc<Context>,
-        store: Arc<S>,
-        sessions: Sessions<S::Session>,
+        store: Arc<dyn AnyStore>,
+        sessions: Sessions,
         busy: Busy,
     ) -> Self {
         Self {
@@ -87,7 +83,7 @@ impl<S: InboxStore> Connection<S> {
         self.sessions.is_contended()
     }
 
-    async fn take(&mut self) -> Result<S::Session, StoreError> {
+    async fn take(&mut self) -> Result<Box<dyn AnySession>, StoreError> {
         self.undo_claim_ahead().await;
         if let Some(session) = self.session.take() {
             return Ok(session);
@@ -135,7 +131,7 @@ impl<S: InboxStore> Connection<S> {
     /// round trips. Any other use of the connection rolls that claim back first. Returns `None` on shutdown.
     pub(super) async fn transact(
         &mut self,
-        handler: &AnyHandler<S>,
+        handler: &AnyHandler,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
     ) -> Option<TransactionEnd> {
@@ -179,10 +175,10 @@ impl<S: InboxStore> Connection<S> {
     pub(super) async fn call_once<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
-        call: SessionCall<S, A, T>,
+        call: SessionCall<A, T>,
     ) -> Result<T, StoreError> {
         let mut session = self.take().await?;
-        let result = call(&mut session, &self.context.consumer, arguments).await;
+        let result = call(&mut *session, &self.context.consumer, arguments).await;
         if result.is_ok() {
             self.session = Some(session);
             self.rule_out_outage();
@@ -196,7 +192,7 @@ impl<S: InboxStore> Connection<S> {
     pub(crate) async fn call<A: Sync + ?Sized, T: Send>(
         &mut self,
         arguments: &A,
-        call: SessionCall<S, A, T>,
+        call: SessionCall<A, T>,
     ) -> Option<T> {
         self.call_unless(|_| false, arguments, call).await?.ok()
     }
@@ -206,7 +202,7 @@ impl<S: InboxStore> Connection<S> {
         &mut self,
         is_final: fn(&StoreError) -> bool,
         arguments: &A,
-        call: SessionCall<S, A, T>,
+        call: SessionCall<A, T>,
     ) -> Option<Result<T, StoreError>> {
         let mut errors = 0_u32;
         loop {

@@ -1,6 +1,4 @@
 //! What the tasks of one run share, and the steps of a lane that need no database.
-//!
-//! Nothing here is generic over the store, so it is compiled once with this crate and not again in each application.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -22,7 +22,6 @@ use crate::job::{Failed, Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::panic::catch;
-use crate::store::{InboxStore, Session as _};
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;
@@ -81,7 +80,7 @@ async fn lock_isolation(calls: Calls, is_last: bool) -> Isolation {
     Isolation { _subscription: subscription, _running: running, _process: done.drop_guard() }
 }
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Processes the jobs, with a start on record for each suspect meanwhile.
     pub(super) async fn process_jobs(&mut self, jobs: Vec<Job>) {
         let began = Instant::now();
@@ -205,7 +204,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Returns the message's starts as [`Session::record_start`] does, or `None` on shutdown.
+    /// Returns the message's starts as [`Session::record_start`](crate::Session::record_start) does, or `None` on shutdown.
     ///
     /// A request that got no response may have been counted, so repeating it would invent a crash. The message runs instead.
     async fn record_start(&mut self, key: &MessageId) -> Option<u32> {

@@ -16,9 +16,9 @@ use super::transaction::TransactionEnd;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job};
-use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError, is_caused_by};
+use crate::store::{ClaimHeld, Fault, PartlyApplied, StoreError, is_caused_by};
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Handles decoded jobs and settles them.
     pub(super) async fn run_jobs(&mut self, jobs: Vec<Job>) {
         match &*Arc::clone(&self.mode) {
@@ -33,7 +33,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Runs transactions until each job has a verdict. Each transaction's jobs are settled before the next begins, so
     /// that a slow handler delays no earlier acknowledgement.
-    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler<S>, jobs: Vec<Job>) {
+    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler, jobs: Vec<Job>) {
         let mut plan = BatchPlan::new(jobs);
         // Another message of the batch may succeed during a reported outage, because it does not need the dependency.
         let mut reported_by = None;
@@ -128,11 +128,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Runs a transaction, and measures it. Returns `None` if the lane stops or the jobs are lost before it may begin.
-    async fn transact(
-        &mut self,
-        handler: &AnyHandler<S>,
-        jobs: &[Job],
-    ) -> Option<(TransactionEnd, Duration)> {
+    async fn transact(&mut self, handler: &AnyHandler, jobs: &[Job]) -> Option<(TransactionEnd, Duration)> {
         let _call = if self.mode.is_leased() {
             None
         } else {

@@ -7,9 +7,8 @@ use aftercommit_core::{ConsumerName, IdSource, MessageId};
 use crate::job::{Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::identify::resolve;
-use crate::store::{InboxStore, Session as _};
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Settles those jobs as duplicates, and returns the others. Former ids are not claimed, because different messages may
     /// share one.
     pub(super) async fn skip_former_ids(&mut self, jobs: Vec<Job>) -> Vec<Job> {

@@ -13,12 +13,11 @@ use crate::job::Job;
 use crate::scheduler::holds::Until;
 use crate::scheduler::key_of;
 use crate::settle::action::Action;
-use crate::store::InboxStore;
 
 /// How long a key's new messages wait after a database error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Whether a failure that no success confirms spends an attempt all the same. A message's first failure never does, because it has
     /// no row yet, so a source with traffic is not taken for a quiet one between two messages.
     pub(super) async fn is_source_quiet(&mut self, job: &Job) -> bool {

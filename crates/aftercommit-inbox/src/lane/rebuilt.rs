@@ -2,9 +2,8 @@
 
 use crate::job::{Job, Verdict};
 use crate::lane::Lane;
-use crate::store::InboxStore;
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Marks the jobs that had been handled before the rebuild. Returns none on shutdown.
     pub(super) async fn mark_rebuilt(&mut self, mut jobs: Vec<Job>) -> Vec<Job> {
         let rebuild = self.context.rebuild.clone().filter(|it| !it.is_finished() && !jobs.is_empty());

@@ -21,13 +21,13 @@ use crate::scheduler::holds::Until;
 use crate::scheduler::{Scheduler, key_of};
 use crate::settings::Settings;
 use crate::settle::action::Action;
-use crate::store::{InboxStore, failures_of};
+use crate::store::failures_of;
 use crate::test_mode::Outcome;
 
 /// How long a key leaves its lane while another instance has locked its rows. Finding that out takes a lock timeout.
 const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Stores the broker's deliveries whose key is blocked, and returns the others.
     pub(super) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
         let Some(storage) = self.context.storage.clone() else { return deliveries };

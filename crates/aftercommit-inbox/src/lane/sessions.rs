@@ -1,5 +1,6 @@
 //! Lends a store's sessions to the lanes of all its consumers and deduplicators, in the order of their requests.
 
+use std::any::TypeId;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::environment;
 use crate::panic::lock;
-use crate::store::{InboxStore, Session};
+use crate::store::erased::{AnySession, AnyStore};
 
 /// How long an unused session is kept. Dropping one that has run a handler closes its connection, which is too expensive to do
 /// for every message.
@@ -17,7 +18,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for the last session in use, which serves sparse traffic.
 const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Budget<T> {
+struct Budget {
+    /// A store that wraps another may have the same state, but cannot use its sessions.
+    session_type: TypeId,
     max: usize,
     permits: Arc<Semaphore>,
     /// Lanes queue here, so that only one waits for a permit and an urgent lane can pass the others.
@@ -25,25 +28,28 @@ struct Budget<T> {
     /// Has a clone for each lane that waits for a permit.
     waiting: Arc<()>,
     /// With their deadlines, the most recently used last, so that surplus sessions time out. `Some` while [`close_idle`] runs.
-    idle: Mutex<Option<Vec<(Instant, T)>>>,
+    idle: Mutex<Option<Vec<(Instant, Box<dyn AnySession>)>>>,
 }
 
 /// One lane's access to the shared sessions.
-pub(crate) struct Sessions<T> {
-    budget: Arc<Budget<T>>,
+pub(crate) struct Sessions {
+    budget: Arc<Budget>,
     keeps_last: bool,
     permit: Option<OwnedSemaphorePermit>,
     is_reused: bool,
 }
 
-impl<T: Session + 'static> Sessions<T> {
+impl Sessions {
     /// `keeps_last` enables [`LAST_IDLE_TIMEOUT`].
-    pub(crate) fn new(store: &impl InboxStore<Session = T>, keeps_last: bool) -> Self {
+    pub(crate) fn new(store: &dyn AnyStore, keeps_last: bool) -> Self {
         let state = store.shared_state();
         let max = store.max_sessions().clamp(1, Semaphore::MAX_PERMITS);
         let mut shared = lock(&state.budget);
-        let budget = shared.as_ref().and_then(|it| it.upgrade()?.downcast().ok()).unwrap_or_else(|| {
+        let session_type = store.session_type();
+        let existing = shared.as_ref().and_then(|it| it.upgrade()?.downcast::<Budget>().ok());
+        let budget = existing.filter(|it| it.session_type == session_type).unwrap_or_else(|| {
             Arc::new(Budget {
+                session_type,
                 max,
                 permits: Arc::new(Semaphore::new(max)),
                 queue: tokio::sync::Mutex::default(),
@@ -51,7 +57,7 @@ impl<T: Session + 'static> Sessions<T> {
                 idle: Mutex::default(),
             })
         });
-        *shared = Some(Arc::<Budget<T>>::downgrade(&budget));
+        *shared = Some(Arc::<Budget>::downgrade(&budget));
         Self { budget, keeps_last, permit: None, is_reused: false }
     }
 
@@ -73,7 +79,7 @@ impl<T: Session + 'static> Sessions<T> {
     }
 
     /// Waits until the lane may have a session. Returns an idle one, or `None` if the lane is to open one. Cancel safe.
-    pub(crate) async fn take(&mut self) -> Option<T> {
+    pub(crate) async fn take(&mut self) -> Option<Box<dyn AnySession>> {
         let budget = Arc::clone(&self.budget);
         if self.permit.is_none() {
             let _first = budget.queue.lock().await;
@@ -88,7 +94,7 @@ impl<T: Session + 'static> Sessions<T> {
     }
 
     /// Lets the next lane have a session. One that this lane opened is kept only with `keep_new`.
-    pub(crate) fn put(&mut self, session: Option<T>, keep_new: bool) {
+    pub(crate) fn put(&mut self, session: Option<Box<dyn AnySession>>, keep_new: bool) {
         let mut idle = lock(&self.budget.idle);
         if let Some(session) = session.filter(|_| keep_new || self.is_reused) {
             let is_last = self.keeps_last && self.budget.permits.available_permits() + 1 == self.budget.max;
@@ -108,7 +114,7 @@ impl<T: Session + 'static> Sessions<T> {
 }
 
 /// Runs until no session is idle.
-async fn close_idle<T>(budget: Weak<Budget<T>>) {
+async fn close_idle(budget: Weak<Budget>) {
     loop {
         sleep(IDLE_TIMEOUT).await;
         let Some(budget) = budget.upgrade() else { return };

@@ -9,12 +9,12 @@ use crate::decide::{Reason, State};
 use crate::failures::{StoredRow, stored_rows};
 use crate::job::{Failed, Job, Recorded, Verdict, unrecorded};
 use crate::metrics::outcome::Outcome;
-use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
+use crate::store::{ClaimHeld, Failures, PartlyApplied, is_caused_by};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.
     pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
         remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;

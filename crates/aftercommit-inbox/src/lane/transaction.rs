@@ -13,9 +13,10 @@ use crate::health::Busy;
 use crate::job::{Failed, Job, Recorded, Verdict};
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
+use crate::store::erased::{AnySession, AnyStore};
 use crate::store::{
-    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError,
-    WriteLockHeld, failures_of, is_caused_by,
+    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, NextClaim, PartlyApplied, StoreError, WriteLockHeld, failures_of,
+    is_caused_by,
 };
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
@@ -36,9 +37,9 @@ pub(crate) enum TransactionEnd {
 }
 
 /// The context of one transaction, apart from its session.
-pub(crate) struct Transaction<'a, S: InboxStore> {
-    pub(crate) store: &'a S,
-    pub(crate) handler: &'a AnyHandler<S>,
+pub(crate) struct Transaction<'a> {
+    pub(crate) store: &'a dyn AnyStore,
+    pub(crate) handler: &'a AnyHandler,
     pub(crate) context: &'a Context,
     /// Set in lease mode, where the span began with the handler's effect.
     pub(crate) has_span: bool,
@@ -46,16 +47,16 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) stop: &'a CancellationToken,
 }
 
-impl<S: InboxStore> Transaction<'_, S> {
+impl Transaction<'_> {
     /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT.
     /// Returns the session too, if it is still usable.
     pub(crate) async fn run(
         &self,
-        mut session: S::Session,
+        mut session: Box<dyn AnySession>,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
-    ) -> (TransactionEnd, Option<S::Session>) {
-        let mut ended = match self.try_run(&mut session, jobs, next).await {
+    ) -> (TransactionEnd, Option<Box<dyn AnySession>>) {
+        let mut ended = match self.try_run(&mut *session, jobs, next).await {
             Ok(ended) => return (ended, Some(session)),
             Err(ended) => ended,
         };
@@ -104,7 +105,7 @@ impl<S: InboxStore> Transaction<'_, S> {
 
     async fn try_run(
         &self,
-        session: &mut S::Session,
+        session: &mut dyn AnySession,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
     ) -> Result<TransactionEnd, TransactionEnd> {
@@ -143,7 +144,7 @@ impl<S: InboxStore> Transaction<'_, S> {
     }
 
     /// Returns the indexes of the jobs that are not duplicates, in the order of their ids.
-    async fn claim(&self, session: &mut S::Session, jobs: &[Job]) -> Result<Vec<usize>, StoreError> {
+    async fn claim(&self, session: &mut dyn AnySession, jobs: &[Job]) -> Result<Vec<usize>, StoreError> {
         // Sorted, because two batches with the same ids in different orders would deadlock.
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_unstable_by_key(|&index| &jobs[index].id);
@@ -155,7 +156,7 @@ impl<S: InboxStore> Transaction<'_, S> {
     /// Handles the claimed jobs in order, until the time budget is spent or a shutdown begins.
     async fn handle(
         &self,
-        session: &mut S::Session,
+        session: &mut dyn AnySession,
         jobs: &[Job],
         claimed: &[usize],
     ) -> Result<Vec<Handled>, TransactionEnd> {
@@ -249,7 +250,7 @@ impl<S: InboxStore> Transaction<'_, S> {
 /// A row is missing if another instance took its key over and finished or dead-lettered it. Committing could then repeat a message
 /// without an id, or break its key's order, so the transaction runs again without that key.
 async fn remove_rows(
-    session: &mut impl Session,
+    session: &mut dyn AnySession,
     jobs: &[Job],
     handled: &[usize],
 ) -> Result<(), TransactionEnd> {
@@ -275,8 +276,8 @@ async fn remove_rows(
 }
 
 /// Looks up an id with a claim that is rolled back.
-pub(crate) fn find_record<'a, S: Session>(
-    session: &'a mut S,
+pub(crate) fn find_record<'a>(
+    session: &'a mut dyn AnySession,
     consumer: &'a ConsumerName,
     id: &'a MessageId,
 ) -> BoxFuture<'a, Result<Recorded, StoreError>> {
@@ -293,8 +294,8 @@ pub(crate) fn find_record<'a, S: Session>(
 
 /// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
 /// privilege or table pauses consumption instead of dead-lettering healthy messages.
-pub(crate) async fn claim<S: Session>(
-    session: &mut S,
+pub(crate) async fn claim(
+    session: &mut dyn AnySession,
     consumer: &ConsumerName,
     ids: &[&MessageId],
 ) -> Result<Vec<bool>, StoreError> {

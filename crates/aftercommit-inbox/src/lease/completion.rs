@@ -1,87 +1,102 @@
 //! Turns the result of a lease handler into a transactional handler, so that both modes commit through the same code.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_core::handling::Handling;
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
 
 use super::group::Groups;
 use super::heartbeat::{Held, HeldIds, Renewal};
-use super::{LeaseHandler, LeaseKey, LeaseStore};
-use crate::handler::call::{AnyHandler, store_failure};
+use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
+use crate::erase::{Erased, erased_trait, with_downcast};
+use crate::handler::call::{AnyHandler, HandlerCall, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
+use crate::store::erased::Call;
 
-pub(crate) type AnyLeaseStore<S> =
-    dyn LeaseStore<Connection = <S as InboxStore>::Connection, Session = <S as InboxStore>::Session>;
-
-/// A store and a handler, for code that knows the store only as an [`InboxStore`].
-pub(crate) struct Leasing<S: InboxStore> {
-    pub(crate) store: Arc<AnyLeaseStore<S>>,
+/// The store and the handler of lease mode, without their types.
+pub(crate) struct Leasing {
+    pub(crate) store: Arc<dyn AnyLeaseStore>,
     pub(crate) groups: Groups,
     pub(crate) held: HeldIds,
-    pub(crate) handler: Arc<dyn AnyLeaseHandler<S>>,
+    pub(crate) handler: Arc<dyn AnyLeaseHandler>,
+    pub(crate) ignore: AnyHandler,
 }
 
-impl<S: LeaseStore> Leasing<S> {
-    pub(crate) fn new(store: Arc<S>, handler: impl LeaseHandler<S>) -> Self {
-        Self { store, groups: Groups::default(), held: HeldIds::default(), handler: Arc::new(handler) }
+impl Leasing {
+    pub(crate) fn new<S: LeaseStore>(store: Arc<S>, handler: impl LeaseHandler<S>) -> Self {
+        let handler = Arc::new(WithStore { store: Arc::clone(&store), handler });
+        Self {
+            store,
+            groups: Groups::default(),
+            held: HeldIds::default(),
+            handler,
+            ignore: erase::<S>(Ignore),
+        }
     }
 }
 
-type Call<S> = BoxFuture<'static, Result<AnyHandler<S>, Failure>>;
-
-pub(crate) trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
-    fn decode(&self, message: &Message) -> Result<(), Failure>;
-
-    fn ignores(&self, message: &Message) -> bool;
-
-    fn circuit_breaker_ignores(&self, message: &Message) -> bool;
-
-    fn routes(&self) -> Option<Vec<String>>;
-
-    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool;
-
-    /// Calls the lease handler, and returns the transactional handler that completes its lease.
-    fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S>;
+fn erase<S: InboxStore>(handler: impl Handler<S>) -> AnyHandler {
+    AnyHandler::Single(Box::new(Arc::new(handler) as Arc<dyn Handler<S>>))
 }
 
-impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        LeaseHandler::decode(self, message)
+erased_trait! {
+    /// A [`LeaseStore`] without its types.
+    trait AnyLeaseStore: Send + Sync;
+    impl<S: LeaseStore> for S {
+        fn acquire_leases<'a>(&'a self, session: &'a mut Erased, keys: &'a [&'a LeaseKey], duration: Duration)
+            -> Call<'a, Vec<Acquisition>> {
+            with_downcast(session, |session| LeaseStore::acquire_leases(self, session, keys, duration))
+        }
+        fn acquire_lease<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, duration: Duration)
+            -> Call<'a, Acquisition> {
+            with_downcast(session, |session| LeaseStore::acquire_lease(self, session, key, duration))
+        }
+        fn release_lease<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, after: Duration)
+            -> Call<'a, bool> {
+            with_downcast(session, |session| LeaseStore::release_lease(self, session, key, after))
+        }
     }
-
-    fn ignores(&self, message: &Message) -> bool {
-        LeaseHandler::ignores(self, message)
+    forward to LeaseStore {
+        fn check_leases(self: &Self) -> Call<'_, ()>;
+        fn renew_lease<'a>(self: &'a Self, key: &'a LeaseKey, duration: Duration) -> Call<'a, bool>;
     }
+}
 
-    fn circuit_breaker_ignores(&self, message: &Message) -> bool {
-        LeaseHandler::ignores(self, message) || LeaseHandler::circuit_breaker_ignores(self, message)
-    }
+struct WithStore<S, H> {
+    store: Arc<S>,
+    handler: H,
+}
 
-    fn routes(&self) -> Option<Vec<String>> {
-        LeaseHandler::routes(self)
-    }
-
-    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
-        LeaseHandler::has_route(self, event_type, version)
-    }
-
-    fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S> {
-        let lease = held.lease.clone();
-        let renewal = Arc::clone(&held.renewal);
-        Box::pin(async move {
-            let output = Handling::new(&[lease.message()], false).scope(self.handle(&lease)).await?;
-            let completion = Completion { store, handler: self, key: lease.key, renewal, output };
-            Ok(AnyHandler::Single(Arc::new(completion)))
-        })
+erased_trait! {
+    /// A [`LeaseHandler`] without its types. `call` returns the transactional handler that completes the lease.
+    trait AnyLeaseHandler: Send + Sync;
+    impl<S: LeaseStore, H: LeaseHandler<S>> for WithStore<S, H> {
+        fn decode(&self, message: &Message) -> Result<(), Failure> { self.handler.decode(message) }
+        fn ignores(&self, message: &Message) -> bool { self.handler.ignores(message) }
+        fn circuit_breaker_ignores(&self, message: &Message) -> bool {
+            self.handler.ignores(message) || self.handler.circuit_breaker_ignores(message)
+        }
+        fn routes(&self) -> Option<Vec<String>> { self.handler.routes() }
+        fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+            self.handler.has_route(event_type, version)
+        }
+        fn call(self: Arc<Self>, held: &Held) -> HandlerCall<'static, AnyHandler> {
+            let lease = held.lease.clone();
+            let renewal = Arc::clone(&held.renewal);
+            Box::pin(async move {
+                let call = self.handler.handle(&lease);
+                let output = Handling::new(&[lease.message()], false).scope(call).await?;
+                Ok(erase(Completion { leasing: self, key: lease.key, renewal, output }))
+            })
+        }
     }
 }
 
 /// Records a message that the lease handler [ignores](LeaseHandler::ignores).
-pub(crate) struct Ignore;
+struct Ignore;
 
 #[async_trait]
 impl<S: InboxStore> Handler<S> for Ignore {
@@ -91,19 +106,18 @@ impl<S: InboxStore> Handler<S> for Ignore {
 }
 
 struct Completion<S: InboxStore, H: LeaseHandler<S>> {
-    store: Arc<AnyLeaseStore<S>>,
-    handler: Arc<H>,
+    leasing: Arc<WithStore<S, H>>,
     key: Arc<LeaseKey>,
     renewal: Arc<Renewal>,
     output: H::Output,
 }
 
 #[async_trait]
-impl<S: InboxStore, H: LeaseHandler<S>> Handler<S> for Completion<S, H> {
+impl<S: LeaseStore, H: LeaseHandler<S>> Handler<S> for Completion<S, H> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         // A stale holder fails here. The lane then finds that it cannot release the lease either, and spends no attempt.
-        self.store.complete_lease(db, &self.key).await.map_err(store_failure)??;
+        self.leasing.store.complete_lease(db, &self.key).await.map_err(store_failure)??;
         let _row_lock = self.renewal.row_lock.lock().await;
-        self.handler.complete(db, &self.output, message).await
+        self.leasing.handler.complete(db, &self.output, message).await
     }
 }

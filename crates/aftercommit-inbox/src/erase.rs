@@ -1,0 +1,53 @@
+//! Hides the store's types from a running consumer, so that it is compiled once with this crate and not in each application.
+
+use std::any::Any;
+use std::future::ready;
+
+use aftercommit_core::{BoxFuture, Fault, StoreError};
+
+/// Declares a trait for use with `dyn`, together with its only implementation.
+///
+/// Each method after `forward to` calls its namesake in that trait, and returns its future without boxing it again.
+macro_rules! erased_trait {
+    (
+        $(#[$doc:meta])*
+        trait $name:ident: $bound:ident + $other_bound:ident;
+        impl<$($param:ident: $param_bound:path),+> for $implementor:ty {
+            $(fn $own:ident $(<$own_life:lifetime>)? ($($args:tt)*) $(-> $result:ty)? $body:block)*
+        }
+        $(forward to $source:ident { $(
+            fn $method:ident $(<$life:lifetime>)? ($this:ident: $receiver:ty $(, $arg:ident: $type:ty)*)
+                $(-> $output:ty)?;
+        )* })?
+    ) => {
+        $(#[$doc])*
+        pub(crate) trait $name: $bound + $other_bound {
+            $(fn $own $(<$own_life>)? ($($args)*) $(-> $result)?;)*
+            $($(fn $method $(<$life>)? ($this: $receiver $(, $arg: $type)*) $(-> $output)?;)*)?
+        }
+
+        impl<$($param: $param_bound + 'static),+> $name for $implementor {
+            $(fn $own $(<$own_life>)? ($($args)*) $(-> $result)? $body)*
+            $($(fn $method $(<$life>)? ($this: $receiver $(, $arg: $type)*) $(-> $output)? {
+                $source::$method($this $(, $arg)*)
+            })*)?
+        }
+    };
+}
+pub(crate) use erased_trait;
+
+/// A store's session or connection.
+pub(crate) type Erased = dyn Any + Send;
+
+/// Restores the type. It always matches, because a consumer has one store and shares only sessions of that store's type.
+pub(crate) fn downcast<T: 'static>(value: &mut Erased) -> Result<&mut T, StoreError> {
+    value.downcast_mut().ok_or_else(|| StoreError::new(Fault::Schema, "the session is of another store"))
+}
+
+/// [`downcast`] before a call that returns a boxed future.
+pub(crate) fn with_downcast<'a, T: 'static, O: Send + 'a, E: From<StoreError> + Send + 'a>(
+    value: &'a mut Erased,
+    call: impl FnOnce(&'a mut T) -> BoxFuture<'a, Result<O, E>>,
+) -> BoxFuture<'a, Result<O, E>> {
+    downcast(value).map_or_else(|error| Box::pin(ready(Err(error.into()))) as _, call)
+}
