@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Capabilities, Delay, Next, Order, RetryPolicy};
 
-use crate::lane::job::Failed;
-use crate::lane::transaction::Recorded;
+use crate::job::{Failed, Recorded};
 use crate::scheduler::breaker::probe_delay;
 use crate::scheduler::early::MAX_STALL;
 use crate::store::Failures;
@@ -79,6 +78,8 @@ pub(crate) struct Policy {
     pub(crate) capabilities: Capabilities,
     pub(crate) has_tiers: bool,
     pub(crate) max_retry_after: Duration,
+    /// Replaces the delay of every message in the failure table, so that only a [test](crate::test_mode) makes one due.
+    pub(crate) stored_retry_delay: Option<Duration>,
 }
 
 /// What the decision needs to know about one message.
@@ -117,7 +118,7 @@ pub(crate) fn decide(reason: &Reason, policy: &Policy, facts: Facts) -> State {
         Reason::NotDue(delay) | Reason::Early(_, delay) => *delay,
     };
     if facts.is_stored {
-        return State::Stored(delay);
+        return State::Stored(policy.stored_retry_delay.unwrap_or(delay));
     }
     let tiers = if policy.has_tiers { retry.tiers() } else { Vec::new() };
     let longest = capabilities.delay.longest();

@@ -12,7 +12,6 @@ mod execute;
 mod former_ids;
 pub(crate) mod generated_id;
 pub(crate) mod identify;
-pub(crate) mod job;
 mod leased;
 mod plan;
 mod prepare;
@@ -33,23 +32,22 @@ use tokio::time::{Instant, sleep, timeout};
 use self::connection::Connection;
 use self::context::Context;
 use self::crash_loop::Isolation;
-use self::job::{Failed, Job, PreparedBatch};
 use self::prepare::begin;
 use crate::backoff::outage_backoff;
 use crate::handler::mode::Mode;
 use crate::health::gate::Paused;
+use crate::job::{Failed, Job, PreparedBatch};
 use crate::lease::heartbeat::Held;
 use crate::scheduler::Scheduler;
-use crate::store::InboxStore;
 
 /// How often a waiting lane drops lost deliveries, for which a rebalance may be waiting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) struct Lane<S: InboxStore> {
+pub(crate) struct Lane {
     index: usize,
     context: Arc<Context>,
-    mode: Arc<Mode<S>>,
-    connection: Connection<S>,
+    mode: Arc<Mode>,
+    connection: Connection,
     /// Set from an infrastructure failure until its message has another result, with the number of reruns.
     outage: Option<(Paused, u32)>,
     /// In lease mode, the lease of the current message.
@@ -70,13 +68,8 @@ pub(crate) struct Lane<S: InboxStore> {
     next: Option<PreparedBatch>,
 }
 
-impl<S: InboxStore> Lane<S> {
-    pub(crate) fn new(
-        index: usize,
-        context: Arc<Context>,
-        mode: Arc<Mode<S>>,
-        connection: Connection<S>,
-    ) -> Self {
+impl Lane {
+    pub(crate) fn new(index: usize, context: Arc<Context>, mode: Arc<Mode>, connection: Connection) -> Self {
         Self {
             connection,
             index,

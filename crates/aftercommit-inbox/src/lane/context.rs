@@ -1,6 +1,4 @@
 //! What the tasks of one run share, and the steps of a lane that need no database.
-//!
-//! Nothing here is generic over the store, so it is compiled once with this crate and not again in each application.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,9 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
 use super::crash_loop::Calls;
-use super::job::{Job, is_retry_copy, unrecorded};
 use crate::consumer::advice::Load;
-use crate::consumer::settings::Settings;
 use crate::decide::{Facts, Policy, Reason, State, decide};
 use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
@@ -28,13 +24,16 @@ use crate::failures::auto_replays::AutoReplays;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
+use crate::job::{Job, is_retry_copy, unrecorded};
 use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
 use crate::rate_limit::Limiter;
 use crate::scheduler::early::Event;
 use crate::scheduler::holds::Until;
-use crate::settle::{Action, Settler};
+use crate::settings::Settings;
+use crate::settle::Settler;
+use crate::settle::action::Action;
 use crate::test_mode;
 
 /// The log target of failed messages, which filters name.
@@ -106,10 +105,7 @@ impl Context {
             has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(Instant::now()),
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
         };
-        match decide(reason, &self.policy, facts) {
-            State::Stored(delay) => State::Stored(self.settings.stored_retry_delay.unwrap_or(delay)),
-            state => state,
-        }
+        decide(reason, &self.policy, facts)
     }
 
     /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
@@ -119,11 +115,10 @@ impl Context {
         let remaining = |job: &Job| self.remaining_delay(job).filter(|_| must_wait(job));
         let not_due = |job| (Reason::NotDue(remaining(&job).unwrap_or_default()), job);
         let mut waiting = Vec::from_iter(jobs.extract_if(.., |job| remaining(job).is_some()).map(not_due));
-        // A copy needs the message's own error, which only an earlier copy has.
         let may_leave = |job: &Job| {
-            self.storage_for(job).is_none()
-                && !self.blocks_key(job)
-                && (job.recorded_error().is_some() || !self.policy.has_tiers)
+            // A copy needs the message's own error, which only an earlier copy has.
+            let lacks_error = self.policy.has_tiers && job.recorded_error().is_none();
+            self.storage_for(job).is_none() && !self.blocks_key(job) && !lacks_error
         };
         let surplus = self.dispatch.update(|scheduler, now| scheduler.admit(lane, jobs, may_leave, now));
         waiting.extend(surplus.into_iter().map(|job| (Reason::Surplus, job)));
@@ -176,9 +171,9 @@ impl Context {
                 .lock()
                 .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
         }
-        if matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none())
-            && self.dispatch.lock().has_backlog(if self.is_leased { LEASED_BACKLOG } else { BACKLOG })
-        {
+        let is_one_from_broker = matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none());
+        let backlog = if self.is_leased { LEASED_BACKLOG } else { BACKLOG };
+        if is_one_from_broker && self.dispatch.lock().has_backlog(backlog) {
             self.settler.submit_soon(actions);
         } else {
             self.settler.submit(actions);

@@ -18,11 +18,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::environment;
+use crate::job::{Failed, Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::batch_size::BATCH_BUDGET;
-use crate::lane::job::{Failed, Job, Verdict};
 use crate::panic::catch;
-use crate::store::{InboxStore, Session as _};
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;
@@ -81,7 +80,7 @@ async fn lock_isolation(calls: Calls, is_last: bool) -> Isolation {
     Isolation { _subscription: subscription, _running: running, _process: done.drop_guard() }
 }
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Processes the jobs, with a start on record for each suspect meanwhile.
     pub(super) async fn process_jobs(&mut self, jobs: Vec<Job>) {
         let began = Instant::now();
@@ -149,15 +148,18 @@ impl<S: InboxStore> Lane<S> {
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
-        let error = job.id_error.as_ref().or(job.conversion_error.as_ref());
-        let checked = error.cloned().map_or_else(|| self.context.settings.check_body(&job.message), Err);
         let poison = |reason| Failed::new(FailureClass::Poison, reason);
-        checked.map_err(poison)?;
+        if let Some(error) = job.id_error.as_ref().or(job.conversion_error.as_ref()) {
+            return Err(poison(error.clone()));
+        }
+        self.context.settings.check_body(&job.message).map_err(poison)?;
         if let Some(types) = &self.context.settings.mixed_types {
             types.observe(&self.context.consumer, &job.message);
         }
-        let decoded = catch(|| self.mode.decode(&job.message));
-        Ok(decoded.map_err(|panic| poison(format!("decoding panicked: {panic}")))??)
+        match catch(|| self.mode.decode(&job.message)) {
+            Ok(decoded) => decoded.map_err(Failed::from),
+            Err(panic) => Err(poison(format!("decoding panicked: {panic}"))),
+        }
     }
 
     async fn isolate(&mut self, job: Job) {
@@ -202,7 +204,7 @@ impl<S: InboxStore> Lane<S> {
         }
     }
 
-    /// Returns the message's starts as [`Session::record_start`] does, or `None` on shutdown.
+    /// Returns the message's starts as [`Session::record_start`](crate::Session::record_start) does, or `None` on shutdown.
     ///
     /// A request that got no response may have been counted, so repeating it would invent a crash. The message runs instead.
     async fn record_start(&mut self, key: &MessageId) -> Option<u32> {

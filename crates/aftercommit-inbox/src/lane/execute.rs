@@ -10,15 +10,15 @@ use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
 use super::Lane;
-use super::job::{Failed, Job};
 use super::plan::{BatchPlan, Group};
 use super::prepare::begin_ahead;
 use super::transaction::TransactionEnd;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
-use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError, is_caused_by};
+use crate::job::{Failed, Job};
+use crate::store::{ClaimHeld, Fault, PartlyApplied, StoreError, is_caused_by};
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Handles decoded jobs and settles them.
     pub(super) async fn run_jobs(&mut self, jobs: Vec<Job>) {
         match &*Arc::clone(&self.mode) {
@@ -33,7 +33,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Runs transactions until each job has a verdict. Each transaction's jobs are settled before the next begins, so
     /// that a slow handler delays no earlier acknowledgement.
-    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler<S>, jobs: Vec<Job>) {
+    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler, jobs: Vec<Job>) {
         let mut plan = BatchPlan::new(jobs);
         // Another message of the batch may succeed during a reported outage, because it does not need the dependency.
         let mut reported_by = None;
@@ -68,8 +68,11 @@ impl<S: InboxStore> Lane<S> {
                     plan.close(group, verdicts);
                 }
                 TransactionEnd::Failed { job, failed, slow } => {
-                    self.permits +=
-                        failed.early.as_ref().and(job).map_or(0, |index| group.jobs.len() - index);
+                    if failed.early.is_some()
+                        && let Some(index) = job
+                    {
+                        self.permits += group.jobs.len() - index;
+                    }
                     if slow {
                         self.context.batch_size.contended(group.jobs.len());
                     }
@@ -101,9 +104,10 @@ impl<S: InboxStore> Lane<S> {
                     self.connection.stop_trying();
                     self.connection.recover(&error, group.reruns).await;
                     // A single lane keeps the order of the whole source.
-                    let dispatch = Some(&self.context.dispatch).filter(|dispatch| dispatch.lanes() > 1);
+                    let dispatch = &self.context.dispatch;
+                    let may_hold = dispatch.lanes() > 1;
                     plan.after_held_claim(group, || {
-                        Some(dispatch?.update(|it, now| it.recheck_delay(took, now)))
+                        may_hold.then(|| dispatch.update(|it, now| it.recheck_delay(took, now)))
                     });
                 }
                 TransactionEnd::Store { error, handled } => {
@@ -124,11 +128,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Runs a transaction, and measures it. Returns `None` if the lane stops or the jobs are lost before it may begin.
-    async fn transact(
-        &mut self,
-        handler: &AnyHandler<S>,
-        jobs: &[Job],
-    ) -> Option<(TransactionEnd, Duration)> {
+    async fn transact(&mut self, handler: &AnyHandler, jobs: &[Job]) -> Option<(TransactionEnd, Duration)> {
         let _call = if self.mode.is_leased() {
             None
         } else {
@@ -140,7 +140,7 @@ impl<S: InboxStore> Lane<S> {
         let began = Instant::now();
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
-            self.next = is_wanted.then(|| begin_ahead(self.index, context)).flatten();
+            self.next = if is_wanted { begin_ahead(self.index, context) } else { None };
             self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(|job| job.id.clone())
         };
         let ended = self.connection.transact(handler, jobs, &mut next).await?;

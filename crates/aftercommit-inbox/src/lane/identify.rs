@@ -6,10 +6,10 @@ use aftercommit_core::identity::{Field, IdError, Resolved, position};
 use aftercommit_core::{ConsumerName, Delivery, IdPolicy, IdSource, Message, MessageId};
 
 use super::generated_id;
-use crate::consumer::settings::Settings;
 use crate::convert::{Converted, restore_fields};
 use crate::failures::StoredRow;
 use crate::panic::catch;
+use crate::settings::Settings;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
     IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \
@@ -80,7 +80,8 @@ pub(super) fn for_handler(
     // Cloned only if something changes.
     if is_generated || settings.ids.source != IdSource::Native {
         let mut copy = Arc::unwrap_or_clone(message).with_resolved_id(id.clone());
-        if (copy.id.is_none() || position::is_substituted(&copy)) && !is_generated {
+        let lacks_own_id = copy.id.is_none() || position::is_substituted(&copy);
+        if lacks_own_id && !is_generated {
             copy.id = Some(id.to_string().into());
         }
         message = Arc::new(copy);

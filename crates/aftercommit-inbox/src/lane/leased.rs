@@ -12,16 +12,16 @@ use tracing::Instrument as _;
 
 use crate::backoff::outage_backoff;
 use crate::failures::stored_rows;
-use crate::handler::call::{AnyHandler, CallError, call_with_deadline, in_span};
+use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::handler::mode::Mode;
+use crate::job::{Failed, Job, Verdict, unrecorded};
 use crate::lane::Lane;
-use crate::lane::job::{Failed, Job, Verdict, unrecorded};
 use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
 use crate::lease::offload::offload;
-use crate::lease::{Acquisition, Ignore, LeaseKey, Leasing, NotHeld};
+use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld};
 use crate::panic::catch;
-use crate::store::{ClaimHeld, InboxStore, Session as _, is_caused_by};
+use crate::store::{ClaimHeld, is_caused_by};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.
@@ -31,8 +31,8 @@ const MAX_RECHECK: Duration = Duration::from_secs(1);
 const MAX_OUTAGE_RECHECK: Duration = Duration::from_secs(15);
 const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
 
-impl<S: InboxStore> Lane<S> {
-    pub(super) async fn process_leased(&mut self, leasing: &Leasing<S>, jobs: Vec<Job>) {
+impl Lane {
+    pub(super) async fn process_leased(&mut self, leasing: &Leasing, jobs: Vec<Job>) {
         let mut jobs = jobs.into_iter();
         let mut waits_until = Instant::now();
         while let Some(mut job) = self.rerun.take().or_else(|| jobs.next()) {
@@ -57,7 +57,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// A grant counts as an attempt that may have run, so every reason not to call the handler is checked first.
-    async fn acquire(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<(), Verdict> {
+    async fn acquire(&mut self, leasing: &Leasing, job: &Job) -> Result<(), Verdict> {
         if job.id_error.is_some() || job.is_ignored {
             return Ok(());
         }
@@ -67,10 +67,8 @@ impl<S: InboxStore> Lane<S> {
         if let Some(remaining) = stored_rows(&job.deliveries).find_map(|row| grace(row.taken_over_at?)) {
             return Err(in_flight(remaining));
         }
-        if self.wait_for_rate_limit(std::slice::from_ref(job)).await.is_none()
-            || self.context.stop.is_cancelled()
-            || job.is_lost()
-        {
+        self.wait_for_rate_limit(std::slice::from_ref(job)).await.ok_or(Verdict::Stopped)?;
+        if self.context.stop.is_cancelled() || job.is_lost() {
             return Err(Verdict::Stopped);
         }
         let key = Arc::new(LeaseKey::new(self.context.consumer.clone(), job.id.clone()));
@@ -111,7 +109,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Renews a lease that expired before its handler was called. A new grant would report an attempt that never ran.
-    async fn renew_if_expired(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<&Held, Verdict> {
+    async fn renew_if_expired(&mut self, leasing: &Leasing, job: &Job) -> Result<&Held, Verdict> {
         while let Some(Held { lease, .. }) = self.held.as_ref().filter(|held| held.lease.is_lost()) {
             if self.context.stop.is_cancelled() {
                 return Err(Verdict::Stopped);
@@ -135,10 +133,11 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Requests a lease in a group, and alone if that fails. Returns `None` on shutdown.
-    async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
+    async fn request(&mut self, leasing: &Leasing, key: &Arc<LeaseKey>) -> Option<Reply> {
         // The group's leader needs a connection, so members that kept theirs could wait for ever.
         self.connection.release().await;
-        let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
+        let started_at = Instant::now();
+        let (group, reply) = leasing.groups.join(Arc::clone(key));
         if let Some(group) = group
             && let Err(error) = self.lead(leasing, group).await
         {
@@ -157,7 +156,7 @@ impl<S: InboxStore> Lane<S> {
         Some((started_at, acquired.await?.unwrap_or(Acquisition::InFlight { remaining: MAX_RECHECK })))
     }
 
-    async fn lead(&mut self, leasing: &Leasing<S>, mut group: Group) -> Result<(), StoreError> {
+    async fn lead(&mut self, leasing: &Leasing, mut group: Group) -> Result<(), StoreError> {
         let _turn = leasing.groups.turn().await;
         while self.connection.is_contended() && group.grow().await {}
         // Behind the completions, all lanes would start and finish together, and the database would idle in between.
@@ -175,16 +174,16 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Calls the handler without a connection, and commits the completion.
-    pub(super) async fn run_leased(&mut self, leasing: &Leasing<S>, mut job: Job) {
+    pub(super) async fn run_leased(&mut self, leasing: &Leasing, mut job: Job) {
         if job.is_ignored {
-            return self.run_transactions(&AnyHandler::Single(Arc::new(Ignore)), vec![job]).await;
+            return self.run_transactions(&leasing.ignore, vec![job]).await;
         }
         self.connection.release_for_call().await;
         let Some(calling) = self.enter_call(std::slice::from_ref(&job)).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
         let call = match self.renew_if_expired(leasing, &job).await {
-            Ok(held) => Arc::clone(&leasing.handler).call(Arc::clone(&leasing.store), held),
+            Ok(held) => Arc::clone(&leasing.handler).call(held),
             Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
         };
         self.connection.busy.touch();
@@ -195,7 +194,8 @@ impl<S: InboxStore> Lane<S> {
         drop(calling);
         match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
             Ok(completion) => {
-                (job.has_effect, self.outage) = (true, None);
+                job.has_effect = true;
+                self.outage = None;
                 self.connection.is_completing = true;
                 self.run_transactions(&completion, vec![job]).instrument(span).await;
                 self.connection.is_completing = false;
@@ -233,7 +233,9 @@ impl<S: InboxStore> Lane<S> {
 
     /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
     pub(super) async fn retry_completion(&mut self, done: &mut Vec<(Job, Verdict)>) -> Option<Job> {
-        let (held, (job, verdict), context) = (self.held.as_mut()?, done.last_mut()?, &*self.context);
+        let held = self.held.as_mut()?;
+        let (job, verdict) = done.last_mut()?;
+        let context = &*self.context;
         let backoff = match verdict {
             Verdict::Busy | Verdict::InFlight(_) => outage_backoff(0),
             Verdict::Failed(failed) if !failed.broke_transaction && !failed.is_caused_by::<NotHeld>() => {
@@ -263,7 +265,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Spends all attempts while the lease is still held, so that no other delivery repeats the call.
     async fn abandon_completion(&mut self, job: &Job, failed: &mut Failed) {
-        (failed.is_final, failed.early) = (true, None);
+        failed.is_final = true;
+        failed.early = None;
         failed.error = format!("{}; {CALL_SUCCEEDED}", failed.error);
         while let Some(failures) = self.spend_attempt(job, &failed.error).await {
             failed.recorded.get_or_insert_with(|| Box::new(failures));
@@ -292,7 +295,7 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
-fn hold<S: InboxStore>(leasing: &Leasing<S>, grant: Grant, job: &Job) -> Held {
+fn hold(leasing: &Leasing, grant: Grant, job: &Job) -> Held {
     let store = Arc::clone(&leasing.store);
     let key = Arc::clone(&grant.key);
     let duration = grant.duration;

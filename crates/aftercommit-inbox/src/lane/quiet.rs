@@ -7,18 +7,17 @@ use aftercommit_core::{Delivery, chain, inert};
 use tokio::time::Instant;
 
 use super::Lane;
-use super::job::Job;
 use super::rows::{is_new, unhandled_record};
 use crate::failures::{Storage, stored_rows};
+use crate::job::Job;
 use crate::scheduler::holds::Until;
 use crate::scheduler::key_of;
-use crate::settle::Action;
-use crate::store::InboxStore;
+use crate::settle::action::Action;
 
 /// How long a key's new messages wait after a database error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Whether a failure that no success confirms spends an attempt all the same. A message's first failure never does, because it has
     /// no row yet, so a source with traffic is not taken for a quiet one between two messages.
     pub(super) async fn is_source_quiet(&mut self, job: &Job) -> bool {

@@ -1,10 +1,9 @@
 //! A lane's steps during a [rebuild](crate::deployment::rebuild).
 
+use crate::job::{Job, Verdict};
 use crate::lane::Lane;
-use crate::lane::job::{Job, Verdict};
-use crate::store::InboxStore;
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Marks the jobs that had been handled before the rebuild. Returns none on shutdown.
     pub(super) async fn mark_rebuilt(&mut self, mut jobs: Vec<Job>) -> Vec<Job> {
         let rebuild = self.context.rebuild.clone().filter(|it| !it.is_finished() && !jobs.is_empty());

@@ -3,18 +3,18 @@
 use aftercommit_core::Delivery;
 
 use super::Lane;
-use super::job::{Failed, Job, Verdict, unrecorded};
-use super::transaction::{Recorded, find_record};
+use super::transaction::find_record;
 use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::{StoredRow, stored_rows};
+use crate::job::{Failed, Job, Recorded, Verdict, unrecorded};
 use crate::metrics::outcome::Outcome;
-use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
+use crate::store::{ClaimHeld, Failures, PartlyApplied, is_caused_by};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
 
-impl<S: InboxStore> Lane<S> {
+impl Lane {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.
     pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
         remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;
@@ -97,7 +97,8 @@ impl<S: InboxStore> Lane<S> {
     /// Records a failure after its transaction has ended, and gathers what the decision needs. Returns `None` on shutdown.
     async fn record(&mut self, job: &Job, mut failed: Failed) -> Option<Reason> {
         // A handler's own COMMIT clears the lease too, and the lookup below finds its inbox record.
-        if !self.release_lease().await? && !failed.broke_transaction {
+        let was_taken_over = !self.release_lease().await?;
+        if was_taken_over && !failed.broke_transaction {
             return Some(Reason::InFlight(self.lease_lost(&failed)));
         }
         let context = &*self.context;
@@ -135,9 +136,9 @@ impl<S: InboxStore> Lane<S> {
         };
         let broke_transaction = failed.broke_transaction;
         let mut reason = Reason::Attempt(failed, failures, Recorded::No);
-        if (broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. }))
-            && let Reason::Attempt(failed, _, recorded) = &mut reason
-        {
+        let needs_lookup =
+            broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. });
+        if needs_lookup && let Reason::Attempt(failed, _, recorded) = &mut reason {
             *recorded = self.connection.call(&job.id, find_record).await?;
             match recorded {
                 Recorded::No => {}
