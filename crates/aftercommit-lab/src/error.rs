@@ -116,7 +116,9 @@ impl From<LabError> for CommandError {
             LabError::Usage(message) => Self::Usage(message),
             LabError::NotCompiled(features) => Self::NotCompiled(features),
             LabError::Interrupted => Self::Interrupted,
-            error => Self::failed(aftercommit_diagnostics::describe(&error), error.remedy().unwrap_or_default()),
+            error => {
+                Self::failed(aftercommit_diagnostics::describe(&error), error.remedy().unwrap_or_default())
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::lane::scan::ScanWindow;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
 use crate::sender::Sender;
-use crate::store::{OutboxStore, Place, Token};
+use crate::store::{Place, Token};
 
 /// Bounds memory: each batch keeps its events until all of them have a result.
 const MAX_IN_FLIGHT_BATCHES: usize = 20;
@@ -35,8 +35,8 @@ const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 /// Looking for retries reads past every fresh event that is due, so under a backlog it gets one part in this many of the time.
 const RETRY_SCAN_RATIO: u32 = 20;
 
-pub(crate) struct Lane<S> {
-    pub(crate) store: RetryingStore<S>,
+pub(crate) struct Lane {
+    pub(crate) store: RetryingStore,
     pub(crate) sender: Arc<Sender>,
     pub(crate) settings: Arc<Settings>,
     /// Unique across all lanes and relays.
@@ -59,7 +59,7 @@ pub(crate) struct Lane<S> {
     pub(crate) batches: InFlightBatches,
 }
 
-impl<S: OutboxStore> Lane<S> {
+impl Lane {
     /// Claims and publishes until the relay stops or the lane is no longer needed. Batches in flight continue.
     pub(crate) async fn run(&mut self, is_needed: impl Fn() -> bool + Send) {
         let stop = self.store.stop.clone();

@@ -1,4 +1,4 @@
-//! Configures a relay and starts its tasks.
+//! Configures a relay.
 
 mod broker_probe;
 pub(crate) mod health;
@@ -9,41 +9,21 @@ pub(crate) mod retrying_store;
 mod routes;
 pub(crate) mod running;
 pub(crate) mod settings;
+mod start;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::facts::process_name;
-use aftercommit_core::target::{DestinationLimit, RelayTarget};
-use aftercommit_core::{Broker, Signal, Subscription};
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use aftercommit_core::target::DestinationLimit;
+use aftercommit_core::{Broker, Subscription};
 
 use crate::error::RelayError;
-use crate::lane::Lane;
-use crate::lane::batch::InFlightBatches;
 use crate::lane::failed::{Failed, OnFailed};
-use crate::lane::kind::LaneKind;
-use crate::lane::scan::{RescanSignal, ScanWindow};
-use crate::lane::stalled::StalledLane;
-use crate::metrics::Metrics;
 use crate::order::Orders;
-use crate::relay::broker_probe::BrokerProbe;
-use crate::relay::heartbeat::Heartbeats;
-use crate::relay::maintenance::Maintenance;
-use crate::relay::other_relays::OtherRelays;
-use crate::relay::retrying_store::RetryingStore;
-use crate::relay::routes::RouteCheck;
 use crate::relay::running::Running;
 use crate::relay::settings::Settings;
-use crate::sender::Sender;
 use crate::store::OutboxStore;
-
-/// The first claims are small, because the broker's speed is not known yet.
-const INITIAL_BATCH: usize = 200;
 
 /// Publishes the events of an outbox to a broker.
 ///
@@ -294,106 +274,7 @@ impl<S: OutboxStore> Relay<S> {
     /// Cancel safe: nothing is claimed before it returns.
     pub async fn start(self, broker: Arc<dyn Broker>) -> Result<Running, RelayError> {
         let Self { store, settings, consumers, on_failed } = self;
-        settings.check()?;
-        store.check().await?;
-        let prefix = &settings.topic_prefix;
-        let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
-        let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
-        let mut others = OtherRelays::default();
-        others.compare(&*store, &target).await;
-        let metrics = Metrics::new(store.product(), broker.product());
-        let sender = Sender::new(
-            broker.product(),
-            broker.publisher().await?,
-            settings.publish_timeout,
-            settings.in_flight,
-        );
-        let sender = sender.allow_unroutable(settings.allowed_unroutable.clone(), metrics.unroutable());
-        let sender = Arc::new(sender.topic_prefix(prefix.clone()));
-        let signal = Signal::up("database");
-        let stop = CancellationToken::new();
-        let wake = Arc::new(Notify::new());
-        let mut signals = vec![signal.clone(), sender.signal()];
-        let lease = settings.lease;
-        let cannot_claim = Arc::default();
-        let store = RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease, cannot_claim };
-        let relay = uuid::Uuid::new_v4().simple();
-        let settings = Arc::new(settings);
-        let rescan = RescanSignal::default();
-        let refusals = Arc::new(Notify::new());
-        let mut tasks = JoinSet::new();
-        let mut routes = None;
-        let mut prune_limit = None;
-        if !consumers.is_empty() {
-            let mut route_check = RouteCheck::new(
-                Arc::clone(&broker),
-                consumers,
-                store.inner.route_store(),
-                &store.metrics,
-                Arc::clone(&settings),
-                rescan.clone(),
-                stop.clone(),
-            );
-            route_check.start().await?;
-            routes = Some(route_check.signal());
-            prune_limit = route_check.prune_limit();
-            signals.push(route_check.signal());
-            tasks.spawn(route_check.run());
-        }
-        let fresh_scan = ScanWindow::new(rescan.clone());
-        let lane = |index: usize, kind: LaneKind| Lane {
-            store: store.clone(),
-            sender: Arc::clone(&sender),
-            settings: Arc::clone(&settings),
-            // A claim stores it in every row, and a row that outgrows its page needs new index entries.
-            name: format!("{:.12}/{index}", relay.to_string()),
-            routes: routes.clone(),
-            claims: 0,
-            scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },
-            kind,
-            last_active: Instant::now(),
-            refusals: Arc::clone(&refusals),
-            stalled: Vec::new(),
-            batch_size: settings.batch.min(INITIAL_BATCH),
-            wake: Arc::clone(&wake),
-            on_failed: on_failed.clone(),
-            batches: InFlightBatches::default(),
-        };
-        for index in 0..=settings.lanes {
-            let kind = if index == settings.lanes { LaneKind::Retry } else { LaneKind::Fresh };
-            let mut lane = lane(index, kind);
-            if kind == LaneKind::Retry {
-                lane.wake = Arc::clone(&refusals);
-            }
-            tasks.spawn(async move {
-                lane.run(|| true).await;
-                lane.finish().await;
-            });
-        }
-        let mut stalled_lane = lane(settings.lanes + 1, LaneKind::All);
-        // `Running::wake` must wake a lane for fresh events, not this one.
-        stalled_lane.wake = Arc::default();
-        tasks.spawn(
-            StalledLane { broker: Arc::clone(&broker), sender: Arc::clone(&sender), lane: stalled_lane }
-                .run(),
-        );
-        let every = settings.check_every;
-        let retention = settings.retention;
-        let scheduled = Signal::up("scheduled events");
-        let reported = Arc::new(signals.clone().into());
-        let heartbeats = Heartbeats {
-            store: Arc::clone(&store.inner),
-            id: format!("{}:{relay}", process_name()),
-            target,
-            signals: Arc::clone(&reported),
-            scheduled: scheduled.clone(),
-            stop: stop.clone(),
-        };
-        tasks.spawn(heartbeats.run(others));
-        let probe = BrokerProbe { broker, sender, settings: Arc::clone(&settings) };
-        tasks.spawn(Maintenance { store, every, retention, prune_limit, scheduled, probe }.run());
-        tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
-        Ok(Running::new(tasks, signals, reported, wake, stop, settings.shutdown_timeout))
+        start::spawn(store, broker, settings, consumers, on_failed).await
     }
 
     /// Runs the relay until `until` completes, then shuts down gracefully: stops claiming and finishes events in

@@ -1,5 +1,7 @@
 //! The database interface for producers and relays.
 
+pub(crate) mod erased;
+
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 

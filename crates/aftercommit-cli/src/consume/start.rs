@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit::core::ConfigError;
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
-use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::inbox::deployment::{Queues, announce, declare};
+use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, MirrorDatabase as _};

@@ -159,8 +159,7 @@ fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CommandE
 
 /// Refuses a type for which the consumer has no table, if that is known before reading the lines.
 fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), CommandError> {
-    let is_in_message =
-        mapping.event_type.is_some() || mapping.id == Id::Library(IdSource::CloudEvents);
+    let is_in_message = mapping.event_type.is_some() || mapping.id == Id::Library(IdSource::CloudEvents);
     match event_type {
         Some(EventType::Fixed(name)) => {
             let route =

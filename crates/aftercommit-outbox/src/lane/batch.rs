@@ -22,7 +22,7 @@ use crate::relay::settings::Settings;
 use crate::sender::ordering::{Run, runs};
 use crate::sender::outcome::{Progress, PublishOutcome};
 use crate::sender::{SendPermit, Sender};
-use crate::store::{Claimed, OutboxStore, Token};
+use crate::store::{Claimed, Token};
 
 /// How often results are recorded while other events are still in flight.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,8 +35,8 @@ pub(crate) struct Resumed {
     pub(crate) is_finished: bool,
 }
 
-pub(crate) struct InFlightBatch<S> {
-    pub(crate) store: RetryingStore<S>,
+pub(crate) struct InFlightBatch {
+    pub(crate) store: RetryingStore,
     pub(crate) sender: Arc<Sender>,
     pub(crate) settings: Arc<Settings>,
     pub(crate) on_failed: Option<OnFailed>,
@@ -48,7 +48,7 @@ pub(crate) struct InFlightBatch<S> {
     pub(crate) refusals: Arc<Notify>,
 }
 
-impl<S: OutboxStore> InFlightBatch<S> {
+impl InFlightBatch {
     /// Publishes the events and holds their lease until the results are recorded. No transaction is open while waiting
     /// for the broker. `resume` is signalled once the lane may continue.
     pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<Resumed>) {
@@ -135,11 +135,7 @@ pub(crate) struct InFlightBatches(JoinSet<()>);
 
 impl InFlightBatches {
     /// Spawns a batch and waits until the lane may continue.
-    pub(crate) async fn send<S: OutboxStore>(
-        &mut self,
-        batch: InFlightBatch<S>,
-        permit: SendPermit,
-    ) -> Resumed {
+    pub(crate) async fn send(&mut self, batch: InFlightBatch, permit: SendPermit) -> Resumed {
         let (resume, resumed) = oneshot::channel();
         self.0.spawn(batch.run(permit, resume));
         // A closed channel means that the task panicked; `drain_to` propagates that.

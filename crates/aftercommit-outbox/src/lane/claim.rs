@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::lane::Lane;
 use crate::lane::kind::LaneKind;
-use crate::store::{ClaimRequest, Claimed, Destinations, OutboxStore, Place, Token};
+use crate::store::{ClaimRequest, Claimed, Destinations, Place, Token};
 
-impl<S: OutboxStore> Lane<S> {
+impl Lane {
     /// Updates the stalled destinations. A change makes older events claimable, so it forces a full scan.
     pub(super) fn refresh_stalled(&mut self) {
         let stalled = self.sender.stalled().all();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::relay::retrying_store::RetryingStore;
-use crate::store::{OutboxStore, Token};
+use crate::store::Token;
 
 /// The local view of a lease. It starts before the claim is sent, so it expires earlier than the database's lease.
 pub(crate) struct Lease {
@@ -48,9 +48,9 @@ impl<'a> Renewal<'a> {
 
     /// Renews the lease on `events` each time a third of it has passed. It is not extended after an error or a
     /// takeover.
-    pub(crate) async fn renew<'e, S: OutboxStore>(
+    pub(crate) async fn renew<'e>(
         &mut self,
-        store: &RetryingStore<S>,
+        store: &RetryingStore,
         token: &Token,
         events: impl FnOnce() -> Vec<&'e str>,
     ) {

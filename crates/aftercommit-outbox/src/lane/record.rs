@@ -11,7 +11,7 @@ use crate::lane::failed::{Failed, OnFailed};
 use crate::relay::settings::Settings;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::unroutable;
-use crate::store::{Claimed, OutboxStore, Unsent, Verdict};
+use crate::store::{Claimed, Unsent, Verdict};
 
 /// The CLI filters on this target.
 const LOG_TARGET: &str = "aftercommit_outbox::shipment";
@@ -20,7 +20,7 @@ const LOG_TARGET: &str = "aftercommit_outbox::shipment";
 /// outage that has ended; not zero, so that other events are tried too.
 const MAX_UNANSWERED_DELAY: Duration = Duration::from_secs(30);
 
-impl<S: OutboxStore> InFlightBatch<S> {
+impl InFlightBatch {
     pub(super) async fn record_results(&self, outcomes: &[PublishOutcome], is_isolated: bool) {
         let mut published = Vec::with_capacity(outcomes.len());
         let mut unsent = Vec::new();

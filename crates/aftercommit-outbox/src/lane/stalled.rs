@@ -6,17 +6,16 @@ use aftercommit_core::{Broker, Publisher, chain};
 
 use crate::lane::Lane;
 use crate::sender::Sender;
-use crate::store::OutboxStore;
 
 /// A lane with its own publisher, which is open only while a destination is stalled.
-pub(crate) struct StalledLane<S> {
+pub(crate) struct StalledLane {
     pub(crate) broker: Arc<dyn Broker>,
     /// The sender of the other lanes.
     pub(crate) sender: Arc<Sender>,
-    pub(crate) lane: Lane<S>,
+    pub(crate) lane: Lane,
 }
 
-impl<S: OutboxStore> StalledLane<S> {
+impl StalledLane {
     /// Runs until the relay stops.
     pub(crate) async fn run(mut self) {
         let stop = self.lane.store.stop.clone();

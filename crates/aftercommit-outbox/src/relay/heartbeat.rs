@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::relay::other_relays::OtherRelays;
-use crate::store::OutboxStore;
+use crate::store::erased::AnyOutbox;
 
 /// How soon a change is reported.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,8 +22,8 @@ const SHUTDOWN_DELAY: Duration = Duration::from_millis(500);
 /// The parts of the readiness check, and those that the application adds.
 pub(crate) type ReportedSignals = Arc<Mutex<Vec<Signal>>>;
 
-pub(crate) struct Heartbeats<S> {
-    pub(crate) store: Arc<S>,
+pub(crate) struct Heartbeats {
+    pub(crate) store: Arc<dyn AnyOutbox>,
     pub(crate) id: String,
     pub(crate) target: RelayTarget,
     pub(crate) signals: ReportedSignals,
@@ -31,7 +31,7 @@ pub(crate) struct Heartbeats<S> {
     pub(crate) stop: CancellationToken,
 }
 
-impl<S: OutboxStore> Heartbeats<S> {
+impl Heartbeats {
     pub(crate) async fn run(self, others: OtherRelays) {
         let stop = self.stop.clone();
         let task = tokio::spawn(self.send(others));

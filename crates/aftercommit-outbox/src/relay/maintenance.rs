@@ -7,13 +7,12 @@ use aftercommit_core::{Signal, StoreError, chain, inert};
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::PruneLimit;
-use crate::store::OutboxStore;
 
 /// Events deleted per statement; small, to keep locks short.
 const BATCH: usize = 1000;
 
-pub(crate) struct Maintenance<S> {
-    pub(crate) store: RetryingStore<S>,
+pub(crate) struct Maintenance {
+    pub(crate) store: RetryingStore,
     pub(crate) every: Duration,
     pub(crate) retention: Option<Duration>,
     /// `None` if the relay republishes for no consumer.
@@ -23,7 +22,7 @@ pub(crate) struct Maintenance<S> {
     pub(crate) probe: BrokerProbe,
 }
 
-impl<S: OutboxStore> Maintenance<S> {
+impl Maintenance {
     pub(crate) async fn run(self) {
         let stop = self.store.stop.clone();
         while !stop.is_cancelled() {

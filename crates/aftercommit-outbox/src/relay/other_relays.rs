@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use aftercommit_core::target::RelayTarget;
 use aftercommit_core::{chain, inert};
 
-use crate::store::OutboxStore;
+use crate::store::erased::AnyOutbox;
 
 #[derive(Default)]
 pub(crate) struct OtherRelays {
@@ -15,7 +15,7 @@ pub(crate) struct OtherRelays {
 
 impl OtherRelays {
     /// Warns once for each conflicting relay.
-    pub(crate) async fn compare(&mut self, store: &impl OutboxStore, own: &RelayTarget) {
+    pub(crate) async fn compare(&mut self, store: &dyn AnyOutbox, own: &RelayTarget) {
         let relays = match store.running_relays().await {
             Ok(relays) => relays,
             // The heartbeat reports a missing table, and the lanes an unavailable database.

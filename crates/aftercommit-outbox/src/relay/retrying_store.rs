@@ -11,13 +11,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
-use crate::store::OutboxStore;
+use crate::store::erased::AnyOutbox;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-pub(crate) struct RetryingStore<S> {
-    pub(crate) inner: Arc<S>,
+#[derive(Clone)]
+pub(crate) struct RetryingStore {
+    pub(crate) inner: Arc<dyn AnyOutbox>,
     pub(crate) metrics: Metrics,
     pub(crate) signal: Signal,
     pub(crate) stop: CancellationToken,
@@ -26,20 +27,7 @@ pub(crate) struct RetryingStore<S> {
     pub(crate) cannot_claim: Arc<AtomicBool>,
 }
 
-impl<S> Clone for RetryingStore<S> {
-    fn clone(&self) -> Self {
-        Self {
-            inner: Arc::clone(&self.inner),
-            metrics: self.metrics.clone(),
-            signal: self.signal.clone(),
-            stop: self.stop.clone(),
-            lease: self.lease,
-            cannot_claim: Arc::clone(&self.cannot_claim),
-        }
-    }
-}
-
-impl<S: OutboxStore> RetryingStore<S> {
+impl RetryingStore {
     /// Updates health and metrics from the result of a store call.
     pub(crate) fn observe<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         match &result {
