@@ -102,7 +102,7 @@ const fn null(kind: Kind) -> Value {
     }
 }
 
-pub(super) const fn expected(kind: Kind) -> &'static str {
+const fn expected(kind: Kind) -> &'static str {
     match kind {
         Kind::Text => "text (UTF-8 without NUL)",
         Kind::Integer => "a signed 64-bit integer",

@@ -12,9 +12,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::original::{KEYS, OTHER_TABLE, Original, Workload};
+use super::check::scope;
+use super::handler::MirrorHandler;
+use super::maintenance::Maintenance;
 use super::maintenance::Pass;
 use super::state::{Deferred, KEY_CHANGE, OVERFLOW, parse};
-use super::{Maintenance, Mirror, MirrorHandler, MirrorStore, scope};
+use super::{Mirror, MirrorStore};
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 use crate::test_store::on_server;
 

@@ -11,22 +11,24 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 use tempfile::TempDir;
 
 /// A group applies only if the user has set none of its variables.
-const BUILD: [&[(&str, &str)]; 3] = [
-    // Optimising the C libraries costs more time than it saves. librdkafka ignores cargo's profile, and reads only CFLAGS
-    // and CXXFLAGS. The others also read HOST_CFLAGS: SQLite is too slow without optimisation.
+const BUILD: [&[(&str, &str)]; 2] = [
+    // Optimising the C libraries costs more time than it saves. librdkafka ignores cargo's profile, and reads only CFLAGS.
+    // The others also read HOST_CFLAGS: SQLite is too slow without optimisation.
     // Forced inlining takes most of the time to compile zstd and LZ4.
     &[("CFLAGS", "-O0 -g0 -DZSTD_NO_INLINE -DLZ4_FORCE_INLINE=static"), ("HOST_CFLAGS", "-O1")],
-    &[("CXXFLAGS", "-O0 -g0")],
     // rustc is faster when its allocator uses huge pages.
     &[("MALLOC_CONF", "thp:always,metadata_thp:always")],
 ];
+
+/// What `.cargo/config.toml` sets unless the user has.
+const WORKSPACE_CFLAGS: &str = "-g0";
 
 const MEMORY: &str = "/dev/shm";
 const NEEDED_BYTES: u64 = 8 << 30;
 
 /// The variables for builds of the dev profile. Never use them for a build that is measured or installed.
 pub(crate) fn for_test_builds() -> Vec<(&'static str, &'static str)> {
-    unless_set(|name| env::var_os(name).is_some())
+    unless_set(|name| env::var_os(name).is_some_and(|value| value != WORKSPACE_CFLAGS))
 }
 
 fn unless_set(is_set: impl Fn(&str) -> bool) -> Vec<(&'static str, &'static str)> {
@@ -77,7 +79,7 @@ mod tests {
     fn users_c_flags_are_not_overridden_through_another_variable() {
         let names =
             |set: &str| Vec::from_iter(unless_set(|name| name == set).into_iter().map(|(name, _)| name));
-        assert_eq!(names("OTHER"), ["CFLAGS", "HOST_CFLAGS", "CXXFLAGS", "MALLOC_CONF"]);
-        assert_eq!(names("CFLAGS"), ["CXXFLAGS", "MALLOC_CONF"]);
+        assert_eq!(names("OTHER"), ["CFLAGS", "HOST_CFLAGS", "MALLOC_CONF"]);
+        assert_eq!(names("CFLAGS"), ["MALLOC_CONF"]);
     }
 }

@@ -2,9 +2,10 @@
 
 use std::io::Write as _;
 
-use aftercommit::Message;
-use aftercommit::core::HeaderValue;
-use aftercommit_mapping::Value;
+use aftercommit::core::identity::{Field, Resolved};
+use aftercommit::core::{HeaderValue, MessageId};
+use aftercommit::{IdPolicy, IdSource, Message};
+use aftercommit_mapping::{Decoder, Mapped, Value};
 use aftercommit_statements::Mapping;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -53,21 +54,18 @@ fn numbers_keep_every_digit() {
 
 #[test]
 fn value_of_the_wrong_type_is_named() {
-    for (json, name, kind) in [
-        ("1.5", "integer", Kind::Integer),
-        ("9223372036854775808", "integer", Kind::Integer),
-        ("\"three\"", "integer", Kind::Integer),
-        ("\"\"", "integer", Kind::Integer),
-        ("\"NaN\"", "decimal", Kind::Decimal),
-        ("\"1,5\"", "decimal", Kind::Decimal),
-        ("1", "boolean", Kind::Boolean),
-        ("{}", "text", Kind::Text),
-        (r#""a\u0000""#, "text", Kind::Text),
+    for (json, name, expected) in [
+        ("1.5", "integer", "a signed 64-bit integer"),
+        ("9223372036854775808", "integer", "a signed 64-bit integer"),
+        ("\"three\"", "integer", "a signed 64-bit integer"),
+        ("\"\"", "integer", "a signed 64-bit integer"),
+        ("\"NaN\"", "decimal", "a number"),
+        ("\"1,5\"", "decimal", "a number"),
+        ("1", "boolean", "true or false"),
+        ("{}", "text", "text (UTF-8 without NUL)"),
+        (r#""a\u0000""#, "text", "text (UTF-8 without NUL)"),
     ] {
-        assert_eq!(
-            field(json, name),
-            Err(format!("the field /x is not {}: {json}", convert::expected(kind)))
-        );
+        assert_eq!(field(json, name), Err(format!("the field /x is not {expected}: {json}")));
     }
     assert_eq!(field("null", "integer").unwrap_err(), "the field /x is missing or null");
     assert!(field("", "text").unwrap_err().starts_with("cannot read the field /x: the body is not JSON"));

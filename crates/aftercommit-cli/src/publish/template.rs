@@ -4,7 +4,7 @@ use aftercommit::core::{Headers, MessageId, Origin};
 use aftercommit::{Destination, IdSource, Message};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::json::{Document, Pointer};
-use aftercommit_mapping::{Decoder, Id, ReusedIds};
+use aftercommit_mapping::{Decoder, ReusedIds};
 use aftercommit_statements::Mapping;
 
 use super::changes::Changes;
@@ -57,9 +57,9 @@ impl Template {
             (Some(pointer), _) => Id::Field(pointer.clone()),
             _ if args.random_ids => Id::Random,
             _ if mirror.is_some() => Id::Mapped,
-            (_, Some(Id::Library(IdSource::Position))) => Id::Random,
+            (_, Some(aftercommit_mapping::Id::Library(IdSource::Position))) => Id::Random,
             // Neither choice is a safe default: one can apply a line twice, and the other can skip it.
-            (_, None | Some(Id::Library(IdSource::Native))) => {
+            (_, None | Some(aftercommit_mapping::Id::Library(IdSource::Native))) => {
                 let fix = "pass --id with the field that identifies a message, such as --id /orderId, or --random-ids";
                 return Err(CommandError::Usage(format!("the messages need ids; {fix}")));
             }
@@ -145,7 +145,7 @@ fn apply(mapping: &Mapping, message: &mut Message) -> Result<Result<MessageId, S
 /// Refuses an option that the config file's consumer would ignore.
 fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CommandError> {
     let sets_id = args.id.is_some() || args.random_ids;
-    let (key, options) = if sets_id && mapping.id != Id::Library(IdSource::Native) {
+    let (key, options) = if sets_id && mapping.id != aftercommit_mapping::Id::Library(IdSource::Native) {
         ("id", "--id and --random-ids")
     } else if args.event_type.is_some() && mapping.event_type.is_some() {
         ("type", "--type")
@@ -159,7 +159,8 @@ fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CommandE
 
 /// Refuses a type for which the consumer has no table, if that is known before reading the lines.
 fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), CommandError> {
-    let is_in_message = mapping.event_type.is_some() || mapping.id == Id::Library(IdSource::CloudEvents);
+    let is_in_message =
+        mapping.event_type.is_some() || mapping.id == aftercommit_mapping::Id::Library(IdSource::CloudEvents);
     match event_type {
         Some(EventType::Fixed(name)) => {
             let route =
