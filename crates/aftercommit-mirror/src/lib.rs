@@ -101,7 +101,7 @@ pub struct Mirror {
     pub placeholder: String,
     /// Whether events may come from several tables, such as shards.
     pub merges: bool,
-    /// The tables whose events are skipped, each by one of its [names](event::Event::table_names).
+    /// The tables whose events are skipped, each by a name such as `public.t` or `shop.public.t`.
     pub exclude_tables: Vec<String>,
     /// Whether the copy's primary key identifies the original's rows, although their messages have no key.
     pub allows_keyless: bool,

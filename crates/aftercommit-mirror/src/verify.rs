@@ -17,6 +17,7 @@ use aftercommit::inbox::control::facts::RecordedLoss;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
+use futures_util::future::LocalBoxFuture;
 
 use self::columns::Compared;
 use self::recheck::Recheck;
@@ -54,7 +55,18 @@ struct Tables {
 /// # Cancel safety
 ///
 /// Cancel safe: it only reads, apart from atomic changes of the status.
-pub async fn verify(
+pub fn verify<'a>(
+    databases: &'a Databases,
+    admin: &'a Admin,
+    pair: Pair<'a>,
+    wait: Duration,
+    limit: usize,
+) -> LocalBoxFuture<'a, Result<Outcome, CommandError>> {
+    // An `async fn` would be compiled in the CLI, which is optimised less.
+    Box::pin(run(databases, admin, pair, wait, limit))
+}
+
+async fn run(
     databases: &Databases,
     admin: &Admin,
     pair: Pair<'_>,

@@ -233,16 +233,21 @@ fn uncreatable_output_folder_is_detected_before_the_run() {
 fn default_build_has_no_server_client() {
     let mut cargo = std::process::Command::new(env!("CARGO"));
     cargo.args(["tree", "--package", "aftercommit-cli", "--edges", "normal,build", "--prefix", "none"]);
-    cargo.args(["--format", "{p} {f}"]);
     let tree = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
     let tree = String::from_utf8(tree.stdout).unwrap();
-    let conformance = tree.lines().find(|line| line.starts_with("aftercommit-conformance ")).unwrap();
-    assert!(!conformance.contains("suites"), "the conformance suites would be built: {conformance}");
     let packages: Vec<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(packages.contains(&"libsqlite3-sys"), "{tree}");
-    for client in
-        ["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "ring", "libtest-mimic"]
-    {
+    for client in [
+        "lapin",
+        "rdkafka",
+        "pulsar",
+        "tonic",
+        "sqlx-postgres",
+        "sqlx-mysql",
+        "ring",
+        "libtest-mimic",
+        "aftercommit-conformance",
+    ] {
         assert!(!packages.contains(&client), "{client} would be built");
     }
 }
