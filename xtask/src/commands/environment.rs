@@ -10,15 +10,11 @@ use std::process::Command;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use tempfile::TempDir;
 
-/// A group applies only if the user has set none of its variables.
-const BUILD: [&[(&str, &str)]; 2] = [
-    // Optimising the C libraries costs more time than it saves. librdkafka ignores cargo's profile, and reads only CFLAGS.
-    // The others also read HOST_CFLAGS: SQLite is too slow without optimisation.
-    // Forced inlining takes most of the time to compile zstd and LZ4.
-    &[("CFLAGS", "-O0 -g0 -DZSTD_NO_INLINE -DLZ4_FORCE_INLINE=static"), ("HOST_CFLAGS", "-O1")],
-    // rustc is faster when its allocator uses huge pages.
-    &[("MALLOC_CONF", "thp:always,metadata_thp:always")],
-];
+/// Optimising the C libraries costs more time than it saves. librdkafka ignores cargo's profile, and reads only CFLAGS.
+/// The others also read HOST_CFLAGS: SQLite is too slow without optimisation.
+/// Forced inlining takes most of the time to compile zstd and LZ4.
+const C_FLAGS: [(&str, &str); 2] =
+    [("CFLAGS", "-O0 -g0 -DZSTD_NO_INLINE -DLZ4_FORCE_INLINE=static"), ("HOST_CFLAGS", "-O1")];
 
 /// What `.cargo/config.toml` sets unless the user has.
 const WORKSPACE_CFLAGS: &str = "-g0";
@@ -32,7 +28,7 @@ pub(crate) fn for_test_builds() -> Vec<(&'static str, &'static str)> {
 }
 
 fn unless_set(is_set: impl Fn(&str) -> bool) -> Vec<(&'static str, &'static str)> {
-    BUILD.into_iter().filter(|group| !group.iter().any(|(name, _)| is_set(name))).flatten().copied().collect()
+    if C_FLAGS.iter().any(|(name, _)| is_set(name)) { Vec::new() } else { C_FLAGS.to_vec() }
 }
 
 /// The environment of one run's test processes. Dropping it removes their files from memory.
@@ -79,7 +75,7 @@ mod tests {
     fn users_c_flags_are_not_overridden_through_another_variable() {
         let names =
             |set: &str| Vec::from_iter(unless_set(|name| name == set).into_iter().map(|(name, _)| name));
-        assert_eq!(names("OTHER"), ["CFLAGS", "HOST_CFLAGS", "MALLOC_CONF"]);
-        assert_eq!(names("CFLAGS"), ["MALLOC_CONF"]);
+        assert_eq!(names("OTHER"), ["CFLAGS", "HOST_CFLAGS"]);
+        assert!(names("CFLAGS").is_empty());
     }
 }

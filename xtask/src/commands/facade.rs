@@ -39,15 +39,12 @@ pub(crate) fn features(packages: &[Package]) -> Result<Vec<Option<&str>>> {
 /// Checks the facade with one feature, or with none.
 pub(crate) fn build(feature: Option<&str>) -> Result<()> {
     let mut check = cargo_for_tests(&["check", "--quiet", "--package", FACADE, "--no-default-features"]);
-    check.args(["--config", &without_librdkafka()?, "--config", QUICK_SQLITE]);
+    check.args(["--config", &without_librdkafka()?]);
     if let Some(feature) = feature {
         check.args(["--features", feature]);
     }
     output(&mut check).map(drop)
 }
-
-/// The result never runs, and each feature set compiles the C libraries again.
-const QUICK_SQLITE: &str = "profile.dev.package.libsqlite3-sys.opt-level=0";
 
 /// librdkafka takes minutes to build. Cargo skips a build script whose output is configured.
 fn without_librdkafka() -> Result<String> {

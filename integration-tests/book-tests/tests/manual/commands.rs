@@ -73,6 +73,12 @@ fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), S
         ["install", ..] => {
             features_exist(option("--path").unwrap_or_default(), option("--features").unwrap_or_default())
         }
+        ["demo"] => {
+            let config = fs::read_to_string(root().join(".cargo/config.toml")).unwrap();
+            let alias = config.lines().find(|line| line.starts_with("demo = ")).ok_or("no alias demo")?;
+            let features = alias.split(' ').skip_while(|word| *word != "--features").nth(1);
+            features_exist("crates/aftercommit-cli", features.unwrap_or_default())
+        }
         // In the reader's own project.
         ["run"] | ["doc" | "new" | "test" | "update", ..] => Ok(()),
         ["run", ..] => {
