@@ -87,9 +87,8 @@ pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checke
     for route in &config.mapping.routes {
         for statement in &route.statements {
             let is_unmigrated = async || {
-                with_store!(database, |store| store.check())
-                    .await
-                    .is_err_and(|error| error.fault() == Fault::Schema)
+                let tables = with_store!(database, |store| store.check().await);
+                tables.is_err_and(|error| error.fault() == Fault::Schema)
             };
             if config.migrate && statement.uses_outbox() && is_unmigrated().await {
                 checked.skipped += 1;

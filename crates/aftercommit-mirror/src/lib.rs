@@ -1,8 +1,8 @@
 //! Keeps a table equal to the original from which Debezium captures changes.
 //!
 //! A message is parsed as an `event`. Each field is decoded and encoded for its column, which gives the `change` of one row.
-//! The `writer` applies the changes to the `target` in log order, and keeps its `state` in the same
-//! transaction. A connector resends everything from some point on, so its resends are applied like any other event.
+//! The `writer` applies the changes to the `target` in log order, and keeps its `state` in the same transaction. A connector
+//! resends everything from some point on, so its resends are applied like any other event.
 //!
 //! Events do not show every cause of a difference. So two commands read the original: one inspects its definition, and the other
 //! compares its rows with the copy's.

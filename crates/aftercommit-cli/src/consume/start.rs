@@ -47,18 +47,16 @@ impl Job<'_> {
             starts.push(with_store!(database, |store| {
                 let consumer =
                     store.statement_consumer(name, mapping, config.max_batch, Arc::clone(effects)).await?;
-                self.with_limits(
-                    if config.ordered_keyless { consumer.ordered_keyless() } else { consumer },
-                    routed,
-                )
+                let consumer = if config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
+                self.with_limits(consumer, routed)
             }));
         }
         let broker = aftercommit::connect(self.broker).await;
         let broker = broker.map_err(CommandError::context("failed to connect to the broker"))?;
         // `publish --config` declares the queues too.
-        with_store!(database, |store| announce(store, &*broker, &config.subscriptions, Queues::MayExist)
-            .await)
-        .map_err(failed)?;
+        let all = &config.subscriptions;
+        let announced = with_store!(database, |store| announce(store, &*broker, all, Queues::MayExist).await);
+        announced.map_err(failed)?;
         for subscription in config.subscriptions.iter().filter(|_| config.declare) {
             let declared = with_store!(database, |store| declare(store, &*broker, subscription).await);
             let others =
