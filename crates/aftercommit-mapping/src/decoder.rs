@@ -147,6 +147,7 @@ pub(super) fn framing(part: &[u8]) -> Option<[u8; 5]> {
 #[expect(
     missing_docs,
     clippy::must_use_candidate,
+    clippy::unused_self,
     reason = "the signatures and docs are those of the feature"
 )]
 impl Decoder {
