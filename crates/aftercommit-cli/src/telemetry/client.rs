@@ -36,7 +36,10 @@ impl Client {
         #[cfg(feature = "otel-tls")]
         let config = {
             let roots = Variable::of_exporter("CERTIFICATE").as_ref().map(read_roots).transpose()?;
-            config.tls_config(TlsConfig::builder().root_certs(roots.unwrap_or(RootCerts::WebPki)).build())
+            let tls = TlsConfig::builder()
+                .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
+                .root_certs(roots.unwrap_or(RootCerts::WebPki));
+            config.tls_config(tls.build())
         };
         let agent = config.build().new_agent();
         Ok(Self { agent, variable: endpoint.name.clone(), warned_at: Mutex::new(None) })

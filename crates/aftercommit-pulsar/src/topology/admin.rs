@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
+use rustls::crypto::{CryptoProvider, ring};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 use ureq::http::{HeaderMap, Method, Request, Response, StatusCode, header};
@@ -48,7 +49,9 @@ pub(crate) async fn with_api<T: Send + 'static>(
 
 impl Api {
     fn new(config: &Config, token: Option<Secret>) -> Result<Self, BrokerError> {
-        let mut tls = TlsConfig::builder();
+        let provider =
+            CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());
+        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
         if let Some(path) = &config.authority {
             let pem = std::fs::read(path).map_err(|error| {
                 let reason = format!("failed to read {}: {error}", path.display());

@@ -41,12 +41,15 @@ pub(super) fn amqp(config: &Config) -> Result<ClientConfig, ConfigError> {
     })
 }
 
-/// The settings for an `https` management URL.
-pub(crate) fn management(config: &Config) -> Result<TlsConfig, ConfigError> {
+/// The settings for the management API. The files are read only for an `https` URL.
+pub(crate) fn management(config: &Config, is_https: bool) -> Result<TlsConfig, ConfigError> {
     let convert = |all: &[CertificateDer<'_>]| -> Vec<_> {
         all.iter().map(|der| Certificate::from_der(der).to_owned()).collect()
     };
-    let mut tls = TlsConfig::builder();
+    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider());
+    if !is_https {
+        return Ok(tls.build());
+    }
     if config.authority.is_some() {
         tls = tls.root_certs(RootCerts::new_with_certs(&convert(&trusted(config)?)));
     }

@@ -9,7 +9,6 @@ use base64::prelude::BASE64_STANDARD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use ureq::Agent;
-use ureq::tls::TlsConfig;
 
 use crate::client::tls;
 use crate::config::{Config, Management};
@@ -25,7 +24,7 @@ pub(super) struct Api<'a> {
 
 impl<'a> Api<'a> {
     pub(super) fn new(config: &'a Config, management: &'a Management) -> Result<Self, BrokerError> {
-        let tls = if management.has_tls() { tls::management(config)? } else { TlsConfig::default() };
+        let tls = tls::management(config, management.has_tls())?;
         let agent = Agent::config_builder()
             .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)

@@ -80,7 +80,7 @@ fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), S
             features_exist("crates/aftercommit-cli", features.unwrap_or_default())
         }
         // In the reader's own project.
-        ["run"] | ["doc" | "new" | "test" | "update", ..] => Ok(()),
+        ["run"] | ["doc" | "new" | "test" | "tree" | "update", ..] => Ok(()),
         ["run", ..] => {
             let (Some("examples"), Some(example)) = (folder, option("--example")) else {
                 return Err("`cargo run` is checked only for aftercommit-examples and aftercommit-cli".into());
