@@ -75,12 +75,11 @@ async fn run(
     limit: usize,
 ) -> Result<Outcome, CommandError> {
     let Pair { subscription, mirror, .. } = pair;
-    let scope = pair.scope.clone();
     // A loss that is recorded later may concern rows that the scan has passed.
     let losses = admin.reports().await.map_err(CommandError::context("failed to read the status"))?.losses;
     let mut outcome = Outcome::new(&pair, limit);
     let tables = Tables::new(databases, pair, &mut outcome)?;
-    let mut recheck = Recheck::new(&tables, &databases.copy, scope, wait, outcome);
+    let mut recheck = Recheck::new(&tables, &databases.copy, subscription, wait, outcome);
     scan::run(&tables, &mut recheck).await?;
     let mut outcome = recheck.finish().await?;
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
+use aftercommit::Subscription;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
@@ -80,6 +81,8 @@ impl Suspect {
 pub(super) struct Recheck<'a> {
     tables: &'a Tables,
     copy: &'a Database,
+    subscription: &'a Subscription,
+    /// Looked up again while it is unknown, because the lookup may have failed.
     scope: Option<Scope>,
     wait: Duration,
     outcome: Outcome,
@@ -94,7 +97,7 @@ impl<'a> Recheck<'a> {
     pub(super) fn new(
         tables: &'a Tables,
         copy: &'a Database,
-        scope: Option<Scope>,
+        subscription: &'a Subscription,
         wait: Duration,
         outcome: Outcome,
     ) -> Self {
@@ -104,7 +107,8 @@ impl<'a> Recheck<'a> {
         Self {
             tables,
             copy,
-            scope,
+            subscription,
+            scope: None,
             wait,
             outcome,
             suspects: Vec::new(),
@@ -227,7 +231,10 @@ impl<'a> Recheck<'a> {
         self.outcome.add(key.collect(), difference);
     }
 
-    async fn partitions(&self) -> BTreeMap<String, Progress> {
+    async fn partitions(&mut self) -> BTreeMap<String, Progress> {
+        if self.scope.is_none() {
+            self.scope = self.copy.0.scope(self.subscription).await;
+        }
         let Some(scope) = &self.scope else { return BTreeMap::new() };
         let records = self.copy.0.records(scope, PARTITION).await;
         records.iter().filter_map(|it| Some((it.0.clone(), parse::<Partition>(it).ok()??.progress))).collect()
