@@ -1,9 +1,9 @@
-//! What the code that a handler calls can know about the message being handled.
+//! What a consumer and the code that its handler calls know about each other.
 //!
 //! The consumer sets it around each handler call, and an outbox store reads it when it appends events. Like a span, it does not
 //! reach a task that the handler spawns.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use crate::message::Message;
 thread_local! {
     /// Set only during a poll, so it needs no runtime and follows a future from one thread to another.
     static CURRENT: RefCell<Handling> = RefCell::default();
+    /// Whether [`record_append`] was called during the current poll.
+    static HAS_APPENDED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The context of one handler call.
@@ -76,6 +78,30 @@ pub fn is_rebuilding() -> bool {
     CURRENT.with_borrow(|current| current.is_rebuilding)
 }
 
+/// Records that the current handler has appended an event, so that its commit wakes the relays. Outside a handler it has no effect.
+///
+/// The outbox stores call it. Call it yourself after appending with your own SQL, or through a trigger.
+pub fn record_append() {
+    HAS_APPENDED.set(true);
+}
+
+/// Runs a call, and also returns whether it has [recorded an append](record_append).
+///
+/// # Cancel safety
+/// As `call`.
+pub async fn detect_append<T>(call: impl Future<Output = T>) -> (T, bool) {
+    let mut call = pin!(call);
+    let mut has_appended = false;
+    let output = poll_fn(|context| {
+        let outer = HAS_APPENDED.replace(false);
+        let polled = call.as_mut().poll(context);
+        has_appended |= HAS_APPENDED.replace(outer);
+        polled
+    })
+    .await;
+    (output, has_appended)
+}
+
 #[cfg(test)]
 mod tests {
     use std::task::{Context, Poll, Waker};
@@ -102,6 +128,24 @@ mod tests {
         }
         drop(scoped);
         assert_eq!(seen, [(Some("a".into()), true), (Some("a".into()), true)]);
+    }
+
+    #[test]
+    fn append_belongs_to_the_call_that_made_it() {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut polls = 0;
+        let mut appending = pin!(detect_append(poll_fn(|_| {
+            polls += 1;
+            if polls > 1 {
+                return Poll::Ready(());
+            }
+            record_append();
+            Poll::Pending
+        })));
+        assert!(appending.as_mut().poll(&mut context).is_pending());
+        record_append();
+        assert_eq!(pin!(detect_append(async {})).poll(&mut context), Poll::Ready(((), false)));
+        assert_eq!(appending.poll(&mut context), Poll::Ready(((), true)));
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod pruning;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::handling::detect_append;
 use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -117,10 +118,14 @@ impl<S: InboxStore> Shared<S> {
             lane.put(Some(session), true);
             return Ok(None);
         }
-        let called = timeout(remaining(), effect(downcast(session.connection())?)).await;
+        let call = timeout(remaining(), effect(downcast(session.connection())?));
+        let (called, has_appended) = detect_append(call).await;
         match called.map_err(expired)? {
             Ok(value) => {
                 session.prove_and_commit(&self.consumer, &[id]).await?;
+                if has_appended {
+                    self.store.wake_relays();
+                }
                 lane.put(Some(session), true);
                 Ok(Some(value))
             }

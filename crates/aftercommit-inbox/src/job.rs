@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::early::event::Early;
 use crate::environment;
 use crate::failures::stored_rows;
+use crate::handler::Handled;
 use crate::store::Failures;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
@@ -61,6 +62,16 @@ pub(crate) enum Verdict {
     InFlight(Duration),
     /// Not handled, because of a shutdown or a lost delivery: released without spending an attempt.
     Stopped,
+}
+
+impl From<Handled> for Verdict {
+    fn from(handled: Handled) -> Self {
+        match handled {
+            Handled::Applied => Self::Applied,
+            Handled::Rejected => Self::Rejected,
+            Handled::Duplicate => Self::HandlerDuplicate,
+        }
+    }
 }
 
 impl Job {

@@ -20,6 +20,7 @@ mod rebuilt;
 pub(crate) mod rows;
 pub(crate) mod sessions;
 mod settle;
+pub(crate) mod shared_completion;
 pub(crate) mod transaction;
 
 use std::sync::Arc;

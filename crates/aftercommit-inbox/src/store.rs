@@ -147,6 +147,9 @@ pub trait InboxStore: Send + Sync + 'static {
     /// failure.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
 
+    /// Wakes the relays of this database's outbox after a commit with events. It must not block. Default: does nothing.
+    fn wake_relays(&self) {}
+
     /// Returns the store of [failures in the database](crate::failures). Default: `None`, and such a consumer refuses to start.
     fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
         None

@@ -6,6 +6,8 @@ use std::time::Duration;
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 
 use crate::clock::Clock;
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
+use crate::syntax::{Dialect, list};
 
 const MESSAGE: &str = "consumer_name = $1 AND message_id = $2";
 
@@ -59,6 +61,22 @@ impl Statements {
         );
         Self { status, ..Self::new(&Clock::POSTGRES, "$1") }
     }
+}
+
+/// Two statements that complete the leases of one consumer's messages. Each lease that its token holds is changed by one of them.
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
+pub(crate) fn complete_all(dialect: &Dialect, keys: &[&LeaseKey]) -> String {
+    let Some(first) = keys.first() else { return String::new() };
+    let ids = Vec::from_iter(keys.iter().map(|key| &key.id));
+    // A token belongs to one message.
+    let held = format!("token IN ({})", list(keys.iter().map(|key| (dialect.text)(&key.token))));
+    format!(
+        "UPDATE {{leases}} {} SET token = NULL, expires_at = {} WHERE {} AND {held} AND attempts > 1; {} AND {held}",
+        dialect.using("PRIMARY"),
+        dialect.clock.now,
+        dialect.of_messages(&first.consumer, &ids),
+        dialect.delete_messages("{leases}", &first.consumer, ids.iter().map(|id| id.as_str()))
+    )
 }
 
 fn wanted(rows: &str) -> String {

@@ -126,6 +126,10 @@ impl LeaseStore for ModelStore {
         key: &LeaseKey,
     ) -> Result<Result<(), NotHeld>, StoreError> {
         let holder = holder(key);
-        db.run("completing a lease", move |db| complete(db, &holder)).await
+        let completed = db.run("completing a lease", move |db| complete(db, &holder)).await?;
+        if self.writes_on_completion && completed.is_ok() {
+            db.write(key.id.as_str()).await?;
+        }
+        Ok(completed)
     }
 }

@@ -36,6 +36,7 @@ pub struct ModelStore {
     pool_size: usize,
     client: ClientId,
     shared: SharedState,
+    pub(crate) writes_on_completion: bool,
 }
 
 impl ModelStore {
@@ -47,7 +48,16 @@ impl ModelStore {
             pool_size,
             client,
             shared: SharedState::default(),
+            writes_on_completion: false,
         }
+    }
+
+    /// Makes the completion of a lease [write](Connection::write) its message's id, as a trigger would. An observer then sees every
+    /// completion, also one that runs no code of the handler.
+    #[must_use]
+    pub const fn write_on_completion(mut self) -> Self {
+        self.writes_on_completion = true;
+        self
     }
 
     /// Returns the id with which the [observer](Database::set_observer) receives this client's changes.

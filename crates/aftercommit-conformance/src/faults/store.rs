@@ -65,6 +65,10 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
         self.inner.max_sessions()
     }
 
+    fn wake_relays(&self) {
+        self.inner.wake_relays();
+    }
+
     async fn apply_migrations(&self) -> Result<(), StoreError> {
         self.outage.check()?;
         self.inner.apply_migrations().await

@@ -118,6 +118,7 @@ impl Worker {
             limiter: shared.limiter.clone(),
             batch_size: BatchSize::new(settings.max_batch),
             completions,
+            shared_completions: Default::default(),
             calls: Default::default(),
             last_applied: Default::default(),
             early_event: Default::default(),

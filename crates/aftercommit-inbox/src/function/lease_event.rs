@@ -52,6 +52,12 @@ pub trait Commit<S: InboxStore, O>: Send + Sync {
     /// As [`LeaseHandler::complete`](crate::LeaseHandler::complete).
     async fn commit(&self, db: &mut S::Connection, output: &O, message: &Message)
     -> Result<Handled, Failure>;
+
+    /// As [`LeaseHandler::result_without_writes`](crate::LeaseHandler::result_without_writes).
+    fn result_without_writes(&self, output: &O) -> Option<Handled> {
+        let _ = output;
+        None
+    }
 }
 
 #[diagnostic::do_not_recommend]

@@ -57,6 +57,7 @@ pub(crate) struct Context {
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
+    pub(crate) shared_completions: super::shared_completion::SharedCompletions,
     pub(crate) calls: Calls,
     /// Set by the first early event, because only the handler has the sequence store.
     pub(crate) last_applied: OnceLock<LastApplied>,

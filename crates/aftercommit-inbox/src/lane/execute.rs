@@ -136,8 +136,11 @@ impl Lane {
             self.enter_call(jobs).await?
         };
         self.connection.busy.touch();
-        let context = &*self.context;
         let began = Instant::now();
+        if let Some(ended) = self.share_completion(jobs).await {
+            return Some((ended, began.elapsed()));
+        }
+        let context = &*self.context;
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
             self.next = if is_wanted { begin_ahead(self.index, context) } else { None };

@@ -156,20 +156,25 @@ impl Lane {
         Some((started_at, acquired.await?.unwrap_or(Acquisition::InFlight { remaining: MAX_RECHECK })))
     }
 
-    async fn lead(&mut self, leasing: &Leasing, mut group: Group) -> Result<(), StoreError> {
+    async fn lead(
+        &mut self,
+        leasing: &Leasing,
+        mut group: Group<Arc<LeaseKey>, Reply>,
+    ) -> Result<(), StoreError> {
         let _turn = leasing.groups.turn().await;
         while self.connection.is_contended() && group.grow().await {}
         // Behind the completions, all lanes would start and finish together, and the database would idle in between.
         self.connection.open_first().await?;
         let requested_at = Instant::now();
-        let arguments = (&leasing.store, group.close(), self.context.settings.lease);
+        let keys = Vec::from_iter(group.close().into_iter().map(Arc::as_ref));
+        let arguments = (&leasing.store, keys, self.context.settings.lease);
         let results = self
             .connection
             .call_once(&arguments, |session, _, (store, keys, duration)| {
                 store.acquire_leases(session, keys, *duration)
             })
             .await?;
-        group.reply(requested_at, results);
+        group.reply(results.into_iter().map(|result| (requested_at, result)));
         Ok(())
     }
 
@@ -193,7 +198,10 @@ impl Lane {
         let result = offload(async move { in_span(&call_span, call).await }).await;
         drop(calling);
         match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
-            Ok(completion) => {
+            Ok((completion, shareable)) => {
+                if let Some(held) = &mut self.held {
+                    held.shareable = shareable;
+                }
                 job.has_effect = true;
                 self.outage = None;
                 self.connection.is_completing = true;

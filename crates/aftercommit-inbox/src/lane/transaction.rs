@@ -1,6 +1,6 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
-use aftercommit_core::handling::Handling;
+use aftercommit_core::handling::{Handling, detect_append};
 use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -112,7 +112,8 @@ impl Transaction<'_> {
         let by_id = self.claim(session, jobs).await.map_err(unhandled)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
-        let handled = self.handle(session, jobs, &claimed).await?;
+        let (handled, has_appended) = detect_append(self.handle(session, jobs, &claimed)).await;
+        let handled = handled?;
         let (done, not_started) = claimed.split_at(handled.len());
         let decided = not_started.first().copied().unwrap_or(jobs.len());
         let ids = |is_done: bool| -> Vec<&MessageId> {
@@ -131,14 +132,13 @@ impl Transaction<'_> {
             }
             remove_rows(session, jobs, done).await?;
             has_claimed_next = session.commit_and_claim(&self.context.consumer, &ids(true), next).await?;
+            if has_appended {
+                self.store.wake_relays();
+            }
         }
         let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
         for (&index, handled) in done.iter().zip(handled) {
-            verdicts[index] = match handled {
-                Handled::Applied => Verdict::Applied,
-                Handled::Rejected => Verdict::Rejected,
-                Handled::Duplicate => Verdict::HandlerDuplicate,
-            };
+            verdicts[index] = handled.into();
         }
         Ok(TransactionEnd::Committed { verdicts, wrote: !done.is_empty(), has_claimed_next })
     }

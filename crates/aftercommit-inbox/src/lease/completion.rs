@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::handling::Handling;
+use aftercommit_core::handling::{Handling, detect_append};
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 
-use super::group::Groups;
+use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
 use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
 use crate::erase::{Erased, erased_trait, with_downcast};
@@ -19,7 +19,7 @@ use crate::store::erased::Call;
 /// The store and the handler of lease mode, without their types.
 pub(crate) struct Leasing {
     pub(crate) store: Arc<dyn AnyLeaseStore>,
-    pub(crate) groups: Groups,
+    pub(crate) groups: Acquisitions,
     pub(crate) held: HeldIds,
     pub(crate) handler: Arc<dyn AnyLeaseHandler>,
     pub(crate) ignore: AnyHandler,
@@ -54,6 +54,9 @@ erased_trait! {
             -> Call<'a, Acquisition> {
             with_downcast(session, |session| LeaseStore::acquire_lease(self, session, key, duration))
         }
+        fn complete_leases<'a>(&'a self, db: &'a mut Erased, keys: &'a [&'a LeaseKey]) -> Call<'a, bool> {
+            with_downcast(db, |db| LeaseStore::complete_leases(self, db, keys))
+        }
         fn release_lease<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, after: Duration)
             -> Call<'a, bool> {
             with_downcast(session, |session| LeaseStore::release_lease(self, session, key, after))
@@ -71,7 +74,8 @@ struct WithStore<S, H> {
 }
 
 erased_trait! {
-    /// A [`LeaseHandler`] without its types. `call` returns the transactional handler that completes the lease.
+    /// A [`LeaseHandler`] without its types. `call` returns the transactional handler that completes the lease, and that
+    /// handler's result if it writes nothing of its own.
     trait AnyLeaseHandler: Send + Sync;
     impl<S: LeaseStore, H: LeaseHandler<S>> for WithStore<S, H> {
         fn decode(&self, message: &Message) -> Result<(), Failure> { self.handler.decode(message) }
@@ -83,13 +87,19 @@ erased_trait! {
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             self.handler.has_route(event_type, version)
         }
-        fn call(self: Arc<Self>, held: &Held) -> HandlerCall<'static, AnyHandler> {
+        fn call(self: Arc<Self>, held: &Held) -> HandlerCall<'static, (AnyHandler, Option<Handled>)> {
             let lease = held.lease.clone();
             let renewal = Arc::clone(&held.renewal);
             Box::pin(async move {
                 let call = self.handler.handle(&lease);
-                let output = Handling::new(&[lease.message()], false).scope(call).await?;
-                Ok(erase(Completion { leasing: self, key: lease.key, renewal, output }))
+                let (output, has_appended) = detect_append(Handling::new(&[lease.message()], false).scope(call)).await;
+                // The handler has appended in a transaction of its own, which has ended.
+                if has_appended {
+                    self.store.wake_relays();
+                }
+                let output = output?;
+                let result = self.handler.result_without_writes(&output, lease.message());
+                Ok((erase(Completion { leasing: self, key: lease.key, renewal, output }), result))
             })
         }
     }

@@ -1,6 +1,6 @@
-//! Group commit of acquisitions.
+//! Group commit of acquisitions and completions.
 //!
-//! The first lane that needs a lease leads a group, and others join while the previous group commits. So groups grow with the load,
+//! The first lane with a request leads a group, and others join while the previous group commits. So groups grow with the load,
 //! and an idle consumer waits for nothing.
 
 use std::sync::{Arc, Mutex};
@@ -25,35 +25,43 @@ const MAX_LINGERS: usize = 8;
 /// When the lease was requested, and the result.
 pub(crate) type Reply = (Instant, Acquisition);
 
-type Request = (Arc<LeaseKey>, oneshot::Sender<Reply>);
+pub(crate) type Acquisitions = Groups<Arc<LeaseKey>, Reply>;
 
-#[derive(Default)]
-pub(crate) struct Groups {
+type Member<Q, R> = (Q, oneshot::Sender<R>);
+
+/// The groups of requests `Q` with replies `R`.
+pub(crate) struct Groups<Q, R> {
     /// The group that lanes can join.
-    open: Mutex<Option<mpsc::UnboundedSender<Request>>>,
+    open: Mutex<Option<mpsc::UnboundedSender<Member<Q, R>>>>,
     committing: tokio::sync::Mutex<()>,
 }
 
 /// A leader's group. Dropping it fails the replies of all members.
-pub(crate) struct Group {
-    requests: Vec<Request>,
-    joined: mpsc::UnboundedReceiver<Request>,
+pub(crate) struct Group<Q, R> {
+    members: Vec<Member<Q, R>>,
+    joined: mpsc::UnboundedReceiver<Member<Q, R>>,
     lingers: usize,
 }
 
-impl Groups {
+impl<Q, R> Default for Groups<Q, R> {
+    fn default() -> Self {
+        Self { open: Mutex::default(), committing: tokio::sync::Mutex::default() }
+    }
+}
+
+impl<Q, R> Groups<Q, R> {
     /// Joins the open group, or returns a new one that the caller must lead.
-    pub(crate) fn join(&self, key: Arc<LeaseKey>) -> (Option<Group>, oneshot::Receiver<Reply>) {
+    pub(crate) fn join(&self, request: Q) -> (Option<Group<Q, R>>, oneshot::Receiver<R>) {
         let (sender, reply) = oneshot::channel();
         let mut open = lock(&self.open);
         let sent = match &*open {
-            Some(group) => group.send((key, sender)),
-            None => Err(SendError((key, sender))),
+            Some(group) => group.send((request, sender)),
+            None => Err(SendError((request, sender))),
         };
-        let group = sent.err().map(|SendError(request)| {
+        let group = sent.err().map(|SendError(member)| {
             let (group, joined) = mpsc::unbounded_channel();
             *open = Some(group);
-            Group { requests: vec![request], joined, lingers: 0 }
+            Group { members: vec![member], joined, lingers: 0 }
         });
         (group, reply)
     }
@@ -69,7 +77,7 @@ impl Groups {
     }
 }
 
-impl Group {
+impl<Q, R> Group<Q, R> {
     /// Waits briefly for more members, and returns whether they arrive fast enough to do so again. This is for when lanes wait for
     /// connections: an earlier lease would only lengthen that queue.
     pub(crate) async fn grow(&mut self) -> bool {
@@ -78,19 +86,20 @@ impl Group {
         self.lingers < MAX_LINGERS && self.joined.len() >= self.lingers
     }
 
-    /// Admits no more members, and returns their keys.
-    pub(crate) fn close(&mut self) -> Vec<&LeaseKey> {
+    /// Admits no more members, and returns their requests.
+    pub(crate) fn close(&mut self) -> Vec<&Q> {
         self.joined.close();
-        while let Ok(request) = self.joined.try_recv() {
-            self.requests.push(request);
+        while let Ok(member) = self.joined.try_recv() {
+            self.members.push(member);
         }
-        self.requests.iter().map(|(key, _)| &**key).collect()
+        self.members.iter().map(|(request, _)| request).collect()
     }
 
-    pub(crate) fn reply(self, requested_at: Instant, results: Vec<Acquisition>) {
-        for ((_, member), result) in self.requests.into_iter().zip(results) {
-            // The lease of a lane that has ended expires.
-            let _ = member.send((requested_at, result));
+    /// `replies` are in the order of the requests.
+    pub(crate) fn reply(self, replies: impl IntoIterator<Item = R>) {
+        for ((_, member), reply) in self.members.into_iter().zip(replies) {
+            // The lane may have ended. Its lease then expires, or its message is found to be a duplicate.
+            let _ = member.send(reply);
         }
     }
 }
@@ -107,7 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn members_join_until_the_group_closes_and_get_their_own_results() {
-        let groups = Groups::default();
+        let groups = Acquisitions::default();
         let ((first, a), (second, b)) = (groups.join(key("a")), groups.join(key("b")));
         let mut group = first.unwrap();
         assert!(second.is_none());
@@ -115,13 +124,13 @@ mod tests {
         assert!(groups.join(key("c")).0.is_some());
 
         let granted = Acquisition::Granted { attempt: 1, taken_from: None };
-        group.reply(Instant::now(), vec![Acquisition::Done, granted.clone()]);
+        group.reply([Acquisition::Done, granted.clone()].map(|result| (Instant::now(), result)));
         assert_eq!([a.await.unwrap().1, b.await.unwrap().1], [Acquisition::Done, granted]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_busy_consumer_waits_and_a_blocked_group_does_not_stop_the_next() {
-        let groups = Groups::default();
+        let groups = Acquisitions::default();
         let start = Instant::now();
         let blocked = groups.turn().await;
         assert!(blocked.is_some() && start.elapsed().is_zero());
@@ -132,7 +141,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn group_grows_only_while_members_arrive_and_for_a_limited_time() {
         for (members, millis) in [(0, 2), (3, 8), (100, 16)] {
-            let groups = Groups::default();
+            let groups = Acquisitions::default();
             let start = Instant::now();
             let mut group = groups.join(key("leader")).0.unwrap();
             (0..members).for_each(|number| drop(groups.join(key(&number.to_string()))));
@@ -143,7 +152,7 @@ mod tests {
 
     #[tokio::test]
     async fn leader_that_fails_leaves_no_member_waiting() {
-        let groups = Groups::default();
+        let groups = Acquisitions::default();
         let ((group, a), (_, b)) = (groups.join(key("a")), groups.join(key("b")));
         drop(group);
         assert!(a.await.is_err() && b.await.is_err());

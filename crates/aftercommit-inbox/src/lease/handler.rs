@@ -73,6 +73,13 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
         output: &Self::Output,
         message: &Message,
     ) -> Result<Handled, Failure>;
+
+    /// Returns the result of [`complete`](Self::complete), if that would write nothing. The completion may then skip it, and share its
+    /// commit with those of other messages. Default: `None`.
+    fn result_without_writes(&self, output: &Self::Output, message: &Message) -> Option<Handled> {
+        let _ = (output, message);
+        None
+    }
 }
 
 /// A lease handler created from a function; see [`leased`].
@@ -164,6 +171,10 @@ where
         _: &Message,
     ) -> Result<Handled, Failure> {
         Ok(*handled)
+    }
+
+    fn result_without_writes(&self, handled: &Handled, _: &Message) -> Option<Handled> {
+        Some(*handled)
     }
 }
 

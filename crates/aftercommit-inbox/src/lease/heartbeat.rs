@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::stalled::Stalled;
 use super::{Lease, LeaseKey};
 use crate::environment;
+use crate::handler::Handled;
 use crate::panic::lock;
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
@@ -21,6 +22,8 @@ pub(crate) struct Held {
     /// How long the next attempt must wait after this one is released.
     pub(crate) cooldown: Duration,
     pub(crate) stalled: Option<Stalled>,
+    /// The result of a completion without writes, until that has tried to share a commit.
+    pub(crate) shareable: Option<Handled>,
     pub(crate) renewal: Arc<Renewal>,
     _heartbeat: DropGuard,
     _registration: Option<Registration>,
@@ -100,6 +103,7 @@ impl Held {
             lease,
             cooldown: Duration::ZERO,
             stalled: None,
+            shareable: None,
             renewal: Arc::clone(&renewal),
             _heartbeat: ended.clone().drop_guard(),
             _registration: None,

@@ -195,6 +195,10 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
         let Some(handler) = self.0.find(message)?.handler() else { return Ok(Handled::Applied) };
         handler.complete(db, output, message).await.map_err(|failure| self.0.classified(failure))
     }
+
+    fn result_without_writes(&self, output: &RouteOutput, message: &Message) -> Option<Handled> {
+        self.0.find(message).ok()?.handler()?.result_without_writes(output, message)
+    }
 }
 
 /// Hides the type of a handler's output, which differs between routes.
@@ -234,6 +238,10 @@ impl<S: InboxStore, H: LeaseHandler<S>> LeaseHandler<S> for Erased<H> {
             || Failure::invariant("the output is of another route; complete the message that was leased");
         self.0.complete(db, output.0.downcast_ref().ok_or_else(other_route)?, message).await
     }
+
+    fn result_without_writes(&self, output: &RouteOutput, message: &Message) -> Option<Handled> {
+        self.0.result_without_writes(output.0.downcast_ref()?, message)
+    }
 }
 
 /// The two functions of a typed route.
@@ -262,6 +270,10 @@ impl<S: InboxStore, O: Send + Sync + 'static> LeaseHandler<S> for Functions<S, O
     ) -> Result<Handled, Failure> {
         self.commit.commit(db, output, message).await
     }
+
+    fn result_without_writes(&self, output: &O, _: &Message) -> Option<Handled> {
+        self.commit.result_without_writes(output)
+    }
 }
 
 struct NoWrites;
@@ -275,5 +287,9 @@ impl<S: InboxStore> Commit<S, Handled> for NoWrites {
         _: &Message,
     ) -> Result<Handled, Failure> {
         Ok(*handled)
+    }
+
+    fn result_without_writes(&self, handled: &Handled) -> Option<Handled> {
+        Some(*handled)
     }
 }

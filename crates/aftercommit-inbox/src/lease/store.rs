@@ -100,6 +100,27 @@ pub trait LeaseStore: InboxStore {
         db: &mut Self::Connection,
         key: &LeaseKey,
     ) -> Result<Result<(), NotHeld>, StoreError>;
+
+    /// [`complete_lease`](Self::complete_lease) for distinct messages of one consumer. The default completes one after another. A store
+    /// that wraps another should forward this call.
+    ///
+    /// # Errors
+    /// [`StoreError`], or `false` if any token does not hold its lease: the transaction must not be committed.
+    ///
+    /// # Cancel safety
+    /// As [`complete_lease`](Self::complete_lease).
+    async fn complete_leases(
+        &self,
+        db: &mut Self::Connection,
+        keys: &[&LeaseKey],
+    ) -> Result<bool, StoreError> {
+        for key in keys {
+            if self.complete_lease(db, key).await?.is_err() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// A message and the fencing token of one attempt at it.

@@ -31,6 +31,7 @@ erased_trait! {
     forward to InboxStore {
         fn max_sessions(self: &Self) -> usize;
         fn shared_state(self: &Self) -> SharedState;
+        fn wake_relays(self: &Self);
         fn check(self: &Self) -> Call<'_, ()>;
         fn classify(self: &Self, error: &(dyn Error + 'static)) -> Option<Fault>;
         fn failure_store(self: &Self) -> Option<Arc<dyn FailureStore>>;

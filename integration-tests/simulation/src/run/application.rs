@@ -55,7 +55,7 @@ pub(super) fn consumer(
     let handler =
         Billing { world: Arc::clone(world), process: Arc::clone(process), has_route: settings.has_route };
     let mut consumer = match settings.mode {
-        Mode::Leased => Consumer::leased(store, handler),
+        Mode::Leased => Consumer::leased(store.write_on_completion(), handler),
         Mode::BatchHandler => Consumer::batch(store, handler),
         _ if settings.is_sequenced => Consumer::new(store.clone(), sequenced(store, name, handler)),
         _ => Consumer::new(store, handler),
@@ -184,9 +184,13 @@ impl Billing {
     }
 
     async fn write(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
+        db.write(self.identify(message)?.0.to_string()).await?;
+        self.after_write(db, message).await
+    }
+
+    async fn after_write(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
         let World { recorder, servers, application, .. } = &*self.world;
         let (number, behaviour) = self.identify(message)?;
-        db.write(number.to_string()).await?;
         match behaviour {
             Behaviour::Rejected => return Ok(Handled::Rejected),
             Behaviour::WriteFails if application.fails(number, 1) => {
@@ -263,6 +267,16 @@ impl LeaseHandler<ModelStore> for Billing {
     }
 
     async fn complete(&self, db: &mut Connection, (): &(), message: &Message) -> Result<Handled, Failure> {
-        self.write(db, message).await
+        self.after_write(db, message).await
+    }
+
+    fn result_without_writes(&self, (): &(), message: &Message) -> Option<Handled> {
+        match self.identify(message).ok()? {
+            (_, Behaviour::WriteFails | Behaviour::BreaksConnection) => None,
+            // Some good messages keep their own transactions too.
+            (number, _) if number.is_multiple_of(4) => None,
+            (_, Behaviour::Rejected) => Some(Handled::Rejected),
+            _ => Some(Handled::Applied),
+        }
     }
 }

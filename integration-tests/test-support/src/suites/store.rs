@@ -80,6 +80,7 @@ erase! {
     fn product() -> &'static str;
     fn max_sessions() -> usize;
     fn shared_state() -> SharedState;
+    fn wake_relays() -> ();
     fn classify(error: &(dyn Error + 'static)) -> Option<Fault>;
     fn failure_store() -> Option<Arc<dyn FailureStore>>;
     fn failure_admin() -> Option<Arc<dyn FailureAdmin>>;
@@ -103,6 +104,7 @@ erase! {
         -> Result<bool>;
     async fn complete_lease(db: &mut AnySession => typed_connection, key: &LeaseKey)
         -> Result<Result<(), NotHeld>>;
+    async fn complete_leases(db: &mut AnySession => typed_connection, keys: &[&LeaseKey]) -> Result<bool>;
 }
 
 erase! {

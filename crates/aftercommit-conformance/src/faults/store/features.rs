@@ -49,6 +49,10 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
     ) -> Result<Result<(), NotHeld>, StoreError> {
         self.inner.complete_lease(db, key).await
     }
+
+    async fn complete_leases(&self, db: &mut S::Connection, keys: &[&LeaseKey]) -> Result<bool, StoreError> {
+        self.inner.complete_leases(db, keys).await
+    }
 }
 
 #[async_trait]

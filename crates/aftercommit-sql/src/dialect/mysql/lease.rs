@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
 use async_trait::async_trait;
+use sqlx::AssertSqlSafe;
 use sqlx::mysql::MySqlConnection;
 
 use super::check;
@@ -15,7 +16,7 @@ use super::session::MySqlSession;
 use super::statements::SHORT_LOCK_TIMEOUT;
 use super::syntax::{DIALECT, NOW, text};
 use crate::executor::{Row, list};
-use crate::lease::{Status, acquisitions, find, status};
+use crate::lease::{Status, acquisitions, complete_all, find, status};
 use crate::server::Feature;
 
 /// The condition that selects a lease, and the one that also requires its token.
@@ -128,5 +129,19 @@ impl LeaseStore for MySqlInbox {
             Some(token) => Err(NotHeld::HeldBy(token.to_owned())),
             None => Err(NotHeld::NoLease),
         })
+    }
+
+    async fn complete_leases(
+        &self,
+        db: &mut MySqlConnection,
+        keys: &[&LeaseKey],
+    ) -> Result<bool, StoreError> {
+        if keys.is_empty() {
+            return Ok(true);
+        }
+        let sql = self.0.tables.fill(&complete_all(&DIALECT, keys));
+        let completed = sqlx::raw_sql(AssertSqlSafe(sql)).execute(db).await;
+        let completed = completed.map_err(|source| fault::error("completing leases", source))?;
+        Ok(completed.rows_affected() == keys.len() as u64)
     }
 }

@@ -16,8 +16,9 @@ use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::session::PgSession;
 use super::statements::{claim_lock_timeout, set_local};
+use super::syntax::DIALECT;
 use super::{fault, standalone};
-use crate::lease::{acquisitions, not_held};
+use crate::lease::{acquisitions, complete_all, not_held};
 use crate::server::Feature;
 
 fn literals(key: &LeaseKey) -> [Literal; 3] {
@@ -106,5 +107,13 @@ impl LeaseStore for PgInbox {
         let status = sql_for_all(&installed, &installed.leases.status, &[key], Duration::ZERO);
         let rows = sqlx::raw_sql(AssertSqlSafe(status)).fetch_all(db).await.map_err(failed)?;
         Ok(Err(not_held(standalone::decode_one(CALL, &rows)?)))
+    }
+
+    async fn complete_leases(&self, db: &mut PgConnection, keys: &[&LeaseKey]) -> Result<bool, StoreError> {
+        let sql = self.installation_on(db).await?.tables.fill(&complete_all(&DIALECT, keys));
+        let completed = sqlx::raw_sql(AssertSqlSafe(sql)).execute(db).await;
+        let completed = completed
+            .map_err(|source| fault::error(fault::of_statement(&source), "completing leases", source))?;
+        Ok(completed.rows_affected() == keys.len() as u64)
     }
 }
