@@ -8,6 +8,7 @@ pub(crate) mod lease;
 mod record;
 pub(crate) mod scan;
 pub(crate) mod stalled;
+pub(crate) mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::lane::failed::OnFailed;
 use crate::lane::kind::LaneKind;
 use crate::lane::lease::Lease;
 use crate::lane::scan::ScanWindow;
+use crate::lane::traffic::Traffic;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
 use crate::sender::Sender;
@@ -46,6 +48,9 @@ pub(crate) struct Lane {
     pub(crate) claims: u64,
     pub(crate) scan: ScanWindow,
     pub(crate) kind: LaneKind,
+    pub(crate) traffic: Traffic,
+    /// Whether the last claim succeeded and left nothing behind.
+    pub(crate) is_drained: bool,
     /// When the lane last claimed events or was woken. Refused events are due again within `max_delay` of this.
     pub(crate) last_active: Instant,
     /// Wakes the retry lane when an event is refused.
@@ -65,8 +70,9 @@ impl Lane {
         let stop = self.store.stop.clone();
         let mut consecutive_failures = 0;
         while !stop.is_cancelled() && is_needed() {
+            let started = Instant::now();
             match self.claim_and_send().await {
-                Ok(0) => self.wait_for_work().await,
+                Ok(0) => self.wait_for_work(started.elapsed()).await,
                 Ok(_) => {
                     consecutive_failures = 0;
                     self.last_active = Instant::now();
@@ -84,13 +90,16 @@ impl Lane {
         self.batches.drain_to(0).await;
     }
 
-    /// Waits for the next poll or a wake-up.
-    async fn wait_for_work(&mut self) {
-        let Settings { poll_every, check_every, max_delay, .. } = *self.settings;
+    /// Waits for the next poll or a wake-up, after an empty claim that `took` this long. A wake-up during that claim is kept.
+    async fn wait_for_work(&mut self, took: Duration) {
+        let Settings { poll_every, follows_traffic, check_every, max_delay, .. } = *self.settings;
         let interval = match self.kind {
             LaneKind::Retry if self.last_active.elapsed() > max_delay => check_every,
             LaneKind::Retry => {
                 (self.scan.exhaustive_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
+            }
+            LaneKind::Fresh if follows_traffic => {
+                self.traffic.interval(took).map_or(poll_every, |quick| quick.min(poll_every))
             }
             LaneKind::Fresh | LaneKind::All => poll_every,
         };
@@ -125,6 +134,7 @@ impl Lane {
         }
         let started = Instant::now();
         let count = events.len();
+        let is_traffic = self.kind == LaneKind::Fresh && Traffic::is_in(&events);
         let batch = InFlightBatch {
             store: self.store.clone(),
             sender,
@@ -140,6 +150,9 @@ impl Lane {
         let Resumed { answered, is_finished } = self.batches.send(batch, permit).await;
         if !is_finished {
             self.scan.record_unfinished_batch();
+        }
+        if is_traffic {
+            self.traffic.record();
         }
         self.adapt_batch_size(started.elapsed(), count, answered);
         Ok(count)

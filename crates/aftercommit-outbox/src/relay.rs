@@ -143,10 +143,14 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets the poll interval, which bounds how long an idle relay takes to find a new event. Default: 250 ms.
+    /// Sets a fixed poll interval, which bounds how long the relay takes to find a new event that does not
+    /// [wake](OutboxStore::wake_relays) it.
+    ///
+    /// By default, the interval is 5 ms after an event, and grows to 250 ms while the outbox is idle.
     #[must_use]
     pub const fn poll_every(mut self, time: Duration) -> Self {
         self.settings.poll_every = time;
+        self.settings.follows_traffic = false;
         self
     }
 

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 
 use crate::event::Event;
 use crate::order::Orders;
+use crate::relay::running::WakeHandle;
 use crate::routes::RouteStore;
 
 /// Stores events from the producer's transaction until a broker has confirmed them.
@@ -27,8 +28,9 @@ use crate::routes::RouteStore;
 /// - **Database clock.** Leases and delays use no other.
 /// - **Byte-exact.** Ids and aggregate ids are compared byte by byte; bodies, keys and headers are returned unchanged.
 /// - **Only published events are deleted.**
-/// - **Inside a handler,** an event is stored with its [inherited correlation id](Event::inherited_correlation_id). While the handler
-///   is [rebuilding](aftercommit_core::handling::is_rebuilding), `append`, `schedule` and `cancel` change nothing.
+/// - **Inside a handler,** an event is stored with its [inherited correlation id](Event::inherited_correlation_id), and its append is
+///   [recorded](aftercommit_core::handling::record_append). While the handler is
+///   [rebuilding](aftercommit_core::handling::is_rebuilding), `append`, `schedule` and `cancel` change nothing.
 ///
 /// # Errors
 /// After a [`StoreError`] a write may or may not have taken effect. Repeating `complete` or `put_back` is safe, events
@@ -123,6 +125,18 @@ pub trait OutboxStore: Send + Sync + 'static {
     async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError> {
         let _ = (db, id);
         Err(cannot_schedule(self.product()))
+    }
+
+    /// Tells the relays that a transaction with events has committed, so that they publish before their next poll. Call it after
+    /// your own commit; a consumer calls it for its handlers.
+    ///
+    /// It is only a hint, and returns at once. The default does nothing. A store that wraps another should forward this call.
+    fn wake_relays(&self) {}
+
+    /// Passes each [`wake_relays`](Self::wake_relays) on to a relay, until the future is dropped. The default returns at once. A store
+    /// that wraps another should forward this call.
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        let _ = relay;
     }
 
     /// Leases the due events that match `wanted`, preferring those that have been due longest, and returns them in insertion
@@ -228,6 +242,8 @@ pub struct ClaimRequest<'a> {
     pub refused: Option<bool>,
     /// Selects only events that became due within this time, to avoid rescanning a large blocked backlog. `None`: all.
     pub newer_than: Option<Duration>,
+    /// Whether there is probably nothing to claim, so that a store should first find that out with a read-only query.
+    pub is_poll: bool,
 }
 
 /// Bounded because a relay keeps claimed events in memory.
@@ -244,6 +260,7 @@ impl<'a> ClaimRequest<'a> {
             destinations: Destinations::Except(&[]),
             refused: None,
             newer_than: None,
+            is_poll: false,
         }
     }
 

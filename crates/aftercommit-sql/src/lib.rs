@@ -88,6 +88,8 @@ mod outbox_backlog;
 #[cfg(feature = "_database")]
 mod outbox_claim;
 #[cfg(feature = "_database")]
+mod outbox_poll;
+#[cfg(feature = "_database")]
 mod outbox_routes;
 #[cfg(feature = "_database")]
 mod outbox_row;
@@ -123,6 +125,9 @@ mod url;
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
 #[cfg(feature = "sqlx-mysql")]
 pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions, MySqlSession};
+#[cfg(feature = "sqlx-postgres")]
+#[doc(hidden)]
+pub use dialect::postgres::notifier::PgNotifier;
 #[cfg(feature = "sqlx-postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlx-sqlite")]

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use aftercommit_core::handling::is_rebuilding;
+use aftercommit_core::handling::{is_rebuilding, record_append};
 use aftercommit_core::{ConfigError, Fault, StoreError};
 use aftercommit_outbox::Event;
 use time::format_description::well_known::Rfc3339;
@@ -142,6 +142,7 @@ impl OutboxSql {
     /// [`Fault::Refused`] if the headers or the timestamp cannot be stored.
     pub fn append(&self, event: &Event) -> Result<Statement, StoreError> {
         event.warn_if_keyless();
+        record_append();
         self.insert(&self.append, event, event.sequence().map(|sequence| sequence.to_string()))
     }
 

@@ -35,31 +35,42 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Moves at most as many events as the claim asks for, so that many due at once do not delay all others.
-    ///
-    /// `lock` is a condition that holds in only one transaction at a time. Concurrent moves could reorder an aggregate's events.
-    pub(crate) async fn before_claim(
-        &self,
-        db: &dyn Database,
-        lock: &str,
-        request: &ClaimRequest<'_>,
-    ) -> Result<(), StoreError> {
+    /// Returns whether this claim is to look for due events. If so, it postpones the next check, so that the other lanes skip theirs.
+    pub(crate) fn take_turn(&self, request: &ClaimRequest<'_>) -> bool {
         let wants_new_events = match request.refused {
             // A due event has never been refused.
             Some(wants_refused) => !wants_refused,
             // A claim for both kinds at listed destinations is for stalled ones.
             None => !request.destinations.is_only(),
         };
-        if !wants_new_events {
-            return Ok(());
+        let mut next_check = self.next_check();
+        let now = Instant::now();
+        let has_turn = wants_new_events && next_check.is_none_or(|at| at <= now);
+        if has_turn {
+            *next_check = Some(now + CHECK_INTERVAL);
         }
-        let has_turn = self.take_turn();
-        if !has_turn {
-            return Ok(());
-        }
-        let wait = match self.move_due(db, lock, request).await {
-            Ok(true) => Duration::ZERO,
-            Ok(false) => return Ok(()),
+        has_turn
+    }
+
+    /// Whether the table could be used the last time.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.is_accessible.load(Relaxed) && self.failure().is_none()
+    }
+
+    /// Moves at most as many events as the claim asks for, so that many due at once do not delay all others. Returns whether it moved any.
+    ///
+    /// `lock` is a condition that holds in only one transaction at a time. Concurrent moves could reorder an aggregate's events.
+    pub(crate) async fn move_due(
+        &self,
+        db: &dyn Database,
+        lock: &str,
+        request: &ClaimRequest<'_>,
+    ) -> Result<bool, StoreError> {
+        match self.try_move(db, lock, request).await {
+            Ok(true) => {
+                *self.next_check() = None;
+                Ok(true)
+            }
             // The other events must still be published while this table is missing, inaccessible or locked.
             Err(error) if is_table_unusable(&error) => {
                 self.is_accessible.store(false, Relaxed);
@@ -67,12 +78,11 @@ impl Scheduler {
                 if previous.is_none() {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
                 }
-                RECHECK_INTERVAL
+                *self.next_check() = Some(Instant::now() + RECHECK_INTERVAL);
+                Ok(false)
             }
-            Err(error) => return Err(error),
-        };
-        *self.next_check() = Some(Instant::now() + wait);
-        Ok(())
+            result => result,
+        }
     }
 
     /// Fails if due events could not be counted or moved. A table that does not exist has none.
@@ -103,19 +113,8 @@ impl Scheduler {
         Ok(Backlog::new(backlog.pending + due.pending, backlog.failed, backlog.oldest.max(due.longest_wait)))
     }
 
-    /// Returns whether a check is due. If so, it postpones the next one, so that the other lanes skip theirs.
-    fn take_turn(&self) -> bool {
-        let mut next_check = self.next_check();
-        let now = Instant::now();
-        let is_due = next_check.is_none_or(|at| at <= now);
-        if is_due {
-            *next_check = Some(now + CHECK_INTERVAL);
-        }
-        is_due
-    }
-
     /// Returns whether it moved an event.
-    async fn move_due(
+    async fn try_move(
         &self,
         db: &dyn Database,
         lock: &str,
@@ -126,12 +125,8 @@ impl Scheduler {
             db.require("{scheduled}", READ_WRITE).await?;
             self.is_accessible.store(true, Relaxed);
         }
-        let dialect @ Dialect { clock, for_update_skip_locked, .. } = db.dialect();
-        let due = format!(
-            "{{scheduled}} {} WHERE not_before <= {} ORDER BY not_before, position",
-            dialect.using("by_due"),
-            clock.now
-        );
+        let dialect @ Dialect { for_update_skip_locked, .. } = db.dialect();
+        let due = due(dialect);
         let mut rows = Vec::new();
         // Without the write lock of SQLite.
         if !db.select(CALL, &format!("SELECT 1 FROM {due} LIMIT 1"), &[]).await?.is_empty() {
@@ -161,6 +156,15 @@ impl Scheduler {
     fn next_check(&self) -> MutexGuard<'_, Option<Instant>> {
         self.next_check.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What follows FROM in a query for the due events, the longest due first.
+pub(crate) fn due(dialect: &Dialect) -> String {
+    let now = dialect.clock.now;
+    format!(
+        "{{scheduled}} {} WHERE not_before <= {now} ORDER BY not_before, position",
+        dialect.using("by_due")
+    )
 }
 
 const fn is_table_unusable(error: &StoreError) -> bool {

@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use aftercommit_inbox::control::Instance;
 use aftercommit_inbox::store::SharedState;
+use aftercommit_outbox::WakeHandle;
 use sqlx::Pool;
+use tokio::sync::watch;
 
 use self::group::Groups;
 use crate::executor::Row;
@@ -27,6 +29,10 @@ pub(crate) struct Sharing {
     queries: Groups<String, Vec<Row>>,
     /// The polls that found nothing the last time.
     idle_polls: Mutex<HashSet<String>>,
+    wake_ups: watch::Sender<()>,
+    /// Set when the schema is known.
+    #[cfg(feature = "sqlx-postgres")]
+    pub(crate) notifier: std::sync::OnceLock<crate::PgNotifier>,
 }
 
 impl Sharing {
@@ -40,6 +46,21 @@ impl Sharing {
         let sharing = stores.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         stores.insert(key, Arc::downgrade(&sharing));
         sharing
+    }
+
+    /// Wakes the relays of this process.
+    pub(crate) fn wake_relays(&self) {
+        self.wake_ups.send_replace(());
+    }
+
+    /// Never returns.
+    pub(crate) async fn forward_wake_ups(&self, relay: &WakeHandle) {
+        let mut wake_ups = self.wake_ups.subscribe();
+        // The first claim may have ended before this subscription.
+        wake_ups.mark_changed();
+        while wake_ups.changed().await.is_ok() {
+            relay.wake();
+        }
     }
 }
 

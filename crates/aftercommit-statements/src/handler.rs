@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use aftercommit::core::dead_letter::readable;
-use aftercommit::core::handling::is_rebuilding;
+use aftercommit::core::handling::{is_rebuilding, record_append};
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::sql::sqlx;
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
@@ -97,10 +97,16 @@ impl<S: Dialect> SqlHandler<S> {
     }
 
     /// The statements that the current call runs, with their indexes in the route. A rebuild skips those of the outbox.
+    /// One that may append an event makes the commit wake the relays.
     pub(super) fn to_run(&self, route: usize) -> impl Iterator<Item = (usize, &Statement, Arc<Prepared>)> {
         let skips_events = is_rebuilding();
         let all = self.mapping.routes[route].statements.iter().zip(self.statements(route)).enumerate();
         all.filter(move |(_, (statement, _))| !(skips_events && statement.changes_events()))
+            .inspect(|(_, (statement, _))| {
+                if statement.uses_outbox() || statement.is_call() {
+                    record_append();
+                }
+            })
             .map(|(index, (statement, prepared))| (index, statement, prepared))
     }
 

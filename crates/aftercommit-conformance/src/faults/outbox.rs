@@ -8,7 +8,9 @@ use async_trait::async_trait;
 use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::routes::RouteStore;
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
+};
 
 use super::script::{Injected, Script, Seam};
 
@@ -58,6 +60,14 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
 
     async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError> {
         self.inner.cancel(db, id).await
+    }
+
+    fn wake_relays(&self) {
+        self.inner.wake_relays();
+    }
+
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        self.inner.forward_wake_ups(relay).await;
     }
 
     async fn claim(

@@ -30,13 +30,15 @@ impl Lane {
         newer_than: Option<Duration>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let started = Instant::now();
+        // A query cannot show that writes succeed again.
+        let is_poll = std::mem::take(&mut self.is_drained) && self.store.signal.is_up();
         let mut is_full = false;
         let events = if self.sender.is_for_stalled() {
             // Give each destination an equal share, so that one backlog cannot starve the others.
             let limit = (limit / self.stalled.len().max(1)).max(1);
             let mut events = Vec::new();
             for place in self.stalled_places().chunks(1) {
-                match self.query(token, limit, newer_than, Destinations::Only(place)).await {
+                match self.query(token, limit, newer_than, is_poll, Destinations::Only(place)).await {
                     Ok((more, has_reached_limit)) => {
                         is_full |= has_reached_limit;
                         events.extend(more);
@@ -58,12 +60,13 @@ impl Lane {
                 Destinations::Except(&places)
             };
             let events;
-            (events, is_full) = self.query(token, limit, newer_than, destinations).await?;
+            (events, is_full) = self.query(token, limit, newer_than, is_poll, destinations).await?;
             events
         };
         if newer_than.is_none() {
             self.scan.record_full_scan(started, is_full);
         }
+        self.is_drained = !is_full;
         Ok(events)
     }
 
@@ -86,18 +89,22 @@ impl Lane {
         token: &Token,
         limit: usize,
         newer_than: Option<Duration>,
+        is_poll: bool,
         destinations: Destinations<'_>,
     ) -> Result<(Vec<Claimed>, bool), StoreError> {
         let mut wanted = ClaimRequest::new(limit, &self.settings.orders);
         wanted.newer_than = newer_than;
+        wanted.is_poll = is_poll;
         wanted.destinations = destinations;
         wanted.refused = match self.kind {
             LaneKind::Fresh => Some(false),
             LaneKind::Retry => Some(true),
             LaneKind::All => None,
         };
-        let events =
-            self.store.observe_claim(self.store.inner.claim(token, self.settings.lease, &wanted).await)?;
+        let claimed = self.store.inner.claim(token, self.settings.lease, &wanted).await;
+        // Another lane's claim may have failed meanwhile, and an empty poll must not report a recovery from that.
+        let is_empty_poll = is_poll && claimed.as_ref().is_ok_and(Vec::is_empty);
+        let events = if is_empty_poll { claimed } else { self.store.observe_claim(claimed) }?;
         let is_full = wanted.is_reached_by(&events);
         Ok((events, is_full))
     }

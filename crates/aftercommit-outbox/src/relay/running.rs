@@ -62,8 +62,8 @@ impl Running {
         Health { signals: self.signals.clone(), stop: self.stop.clone(), ended: self.ended.clone() }
     }
 
-    /// Wakes the relay after a commit, so that new events are published before the next poll. Optional: the poll finds
-    /// them anyway.
+    /// Wakes this relay after a commit, so that new events are published before the next poll. To reach the relays of other
+    /// processes too, use [`OutboxStore::wake_relays`](crate::OutboxStore::wake_relays).
     pub fn wake(&self) {
         self.wake.notify_one();
     }
@@ -109,7 +109,7 @@ impl Running {
 /// Wakes a relay from any task.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct WakeHandle(Arc<Notify>);
+pub struct WakeHandle(pub(super) Arc<Notify>);
 
 impl WakeHandle {
     /// As [`Running::wake`].

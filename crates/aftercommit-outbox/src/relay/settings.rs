@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) first_delay: Duration,
     pub(crate) max_delay: Duration,
     pub(crate) poll_every: Duration,
+    /// Whether polls are quicker than `poll_every` after recent events.
+    pub(crate) follows_traffic: bool,
     pub(crate) check_every: Duration,
     pub(crate) retention: Option<Duration>,
     pub(crate) shutdown_timeout: Duration,
@@ -40,6 +42,7 @@ impl Default for Settings {
             first_delay: Duration::from_secs(1),
             max_delay: Duration::from_secs(300),
             poll_every: Duration::from_millis(250),
+            follows_traffic: true,
             check_every: Duration::from_secs(15),
             retention: Some(Duration::from_secs(7 * 24 * 3600)),
             shutdown_timeout: Duration::from_secs(45),

@@ -17,6 +17,7 @@ use crate::lane::failed::OnFailed;
 use crate::lane::kind::LaneKind;
 use crate::lane::scan::{RescanSignal, ScanWindow};
 use crate::lane::stalled::StalledLane;
+use crate::lane::traffic::Traffic;
 use crate::metrics::Metrics;
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
@@ -24,7 +25,7 @@ use crate::relay::maintenance::Maintenance;
 use crate::relay::other_relays::OtherRelays;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
-use crate::relay::running::Running;
+use crate::relay::running::{Running, WakeHandle};
 use crate::relay::settings::Settings;
 use crate::sender::Sender;
 use crate::store::erased::AnyOutbox;
@@ -88,6 +89,7 @@ pub(super) fn spawn(
             tasks.spawn(route_check.run());
         }
         let fresh_scan = ScanWindow::new(rescan.clone());
+        let traffic = Traffic::default();
         let lane = |index: usize, kind: LaneKind| Lane {
             store: store.clone(),
             sender: Arc::clone(&sender),
@@ -98,6 +100,8 @@ pub(super) fn spawn(
             claims: 0,
             scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },
             kind,
+            traffic: traffic.clone(),
+            is_drained: false,
             last_active: Instant::now(),
             refusals: Arc::clone(&refusals),
             stalled: Vec::new(),
@@ -124,6 +128,7 @@ pub(super) fn spawn(
             StalledLane { broker: Arc::clone(&broker), sender: Arc::clone(&sender), lane: stalled_lane }
                 .run(),
         );
+        tasks.spawn(forward_wake_ups(store.clone(), WakeHandle(Arc::clone(&wake))));
         let every = settings.check_every;
         let retention = settings.retention;
         let scheduled = Signal::up("scheduled events");
@@ -142,4 +147,10 @@ pub(super) fn spawn(
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
         Ok(Running::new(tasks, signals, reported, wake, stop, settings.shutdown_timeout))
     })
+}
+
+/// Runs until the relay stops, because a task that ends would stop it.
+async fn forward_wake_ups(store: RetryingStore, relay: WakeHandle) {
+    store.stop.run_until_cancelled(store.inner.forward_wake_ups(relay)).await;
+    store.stop.cancelled().await;
 }

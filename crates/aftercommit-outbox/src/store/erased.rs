@@ -7,6 +7,7 @@ use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{BoxFuture, StoreError};
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
+use crate::relay::running::WakeHandle;
 use crate::routes::RouteStore;
 
 /// Forwards the store's own futures, which are already boxed.
@@ -16,6 +17,8 @@ macro_rules! erase {
             fn product(&self) -> &'static str;
 
             fn route_store(&self) -> Option<Arc<dyn RouteStore>>;
+
+            fn forward_wake_ups(&self, relay: WakeHandle) -> BoxFuture<'_, ()>;
 
             $(fn $name<'a>(&'a self $(, $argument: $type)*) -> BoxFuture<'a, Result<$output, StoreError>>;)+
         }
@@ -27,6 +30,10 @@ macro_rules! erase {
 
             fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
                 OutboxStore::route_store(self)
+            }
+
+            fn forward_wake_ups(&self, relay: WakeHandle) -> BoxFuture<'_, ()> {
+                OutboxStore::forward_wake_ups(self, relay)
             }
 
             $(fn $name<'a>(&'a self $(, $argument: $type)*) -> BoxFuture<'a, Result<$output, StoreError>> {

@@ -74,6 +74,8 @@ erase! {
     and AnyOutbox to |this| this.store, { type Connection = AnyWriter; }
     fn product() -> &'static str;
     fn route_store() -> Option<Arc<dyn RouteStore>>;
+    fn wake_relays() -> ();
+    async fn forward_wake_ups(relay: aftercommit_outbox::WakeHandle) -> ();
     async fn check() -> Result<()>;
     async fn append(db: &mut AnyWriter => typed, events: &[Event]) -> Result<()>;
     async fn schedule(db: &mut AnyWriter => typed, events: &[Event], not_before: SystemTime) -> Result<()>;

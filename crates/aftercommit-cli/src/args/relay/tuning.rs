@@ -29,7 +29,7 @@ pub(crate) struct Tuning {
     /// Backoff after a refusal, which doubles from FIRST up to LONGEST (default: 1s,5m)
     #[arg(long, value_name = "FIRST,LONGEST", value_parser = delays, help_heading = HEADING)]
     delays: Option<(Duration, Duration)>,
-    /// Poll interval of an idle relay (default: 250ms)
+    /// Fixed poll interval (default: 5ms after an event, growing to 250ms while idle)
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = HEADING)]
     poll_every: Option<Duration>,
     /// Interval for backlog metrics, pruning and route checks (default: 15s)

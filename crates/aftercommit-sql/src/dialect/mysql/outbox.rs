@@ -15,7 +15,9 @@ use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::handling::is_rebuilding;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_outbox::routes::RouteStore;
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
+};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::mysql::{MySqlConnection, MySqlPool, MySqlRow};
@@ -30,6 +32,7 @@ use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability, Executor as _, list, or_null};
 use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_poll;
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
@@ -206,6 +209,14 @@ impl OutboxStore for MySqlOutbox {
         self.cancel_event(db, id).await
     }
 
+    fn wake_relays(&self) {
+        self.inbox.wake_relays();
+    }
+
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        self.inbox.0.sharing.forward_wake_ups(&relay).await;
+    }
+
     async fn claim(
         &self,
         token: &Token,
@@ -213,7 +224,9 @@ impl OutboxStore for MySqlOutbox {
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let lock = format!("get_lock({}, 0)", self.inbox.0.lock_name(WRITER_LOCK));
-        self.scheduler.before_claim(&self.inbox, &lock, wanted).await?;
+        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &lock, wanted).await? {
+            return Ok(Vec::new());
+        }
         outbox_claim::claim(self, token, lease, wanted).await
     }
 

@@ -318,6 +318,10 @@ impl InboxStore for MySqlInbox {
 
     optional_stores!();
 
+    fn wake_relays(&self) {
+        self.0.sharing.wake_relays();
+    }
+
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         let sql =
             format!("SELECT 1 FROM {{messages}} WHERE consumer_name = {} LIMIT 1", text(consumer.as_str()));

@@ -191,9 +191,12 @@ impl Database for PgInbox {
         let mut session = self.open_unchecked().await?;
         let sql = session.installed.tables.fill(sql);
         let limit = self.options().lock_timeout + ROUND_TRIP;
-        tokio::time::timeout(limit, session.send(call, sql, &[], Phase::Idle)).await.unwrap_or_else(|_| {
-            Err(StoreError::new(Fault::Unavailable, format!("{call} failed: no response within {limit:?}")))
-        })
+        tokio::time::timeout(limit, session.send(call, sql, &[], Phase::Idle)).await.unwrap_or_else(
+            |elapsed| {
+                let what = format!("{call} failed: no response within {limit:?}");
+                Err(StoreError::new(Fault::Unavailable, what).with_source(elapsed))
+            },
+        )
     }
 
     async fn change(

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use sqlx::postgres::PgPool;
 
 use super::installation::Installation;
+use super::notifier::PgNotifier;
 use super::options::PgInboxOptions;
 use super::servers::Servers;
 use super::time_settings::TimeSettingsCache;
@@ -40,6 +41,30 @@ pub(super) struct Shared {
     /// Set when the [pooler check](super::pooler) has passed.
     pub(super) keeps_prepared_statements: AtomicBool,
     pub(super) has_checked_grants: AtomicBool,
+}
+
+impl PgInbox {
+    /// Notifies the relays of other processes, in the background.
+    pub(super) fn notify_relays(&self) {
+        if let Some(installed) = self.0.installation.get() {
+            return self.notifier(installed).notify(&self.0.pool);
+        }
+        // The application has appended with its own SQL, so the store has yet to find its schema.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let inbox = self.clone();
+        runtime.spawn(async move {
+            if let Ok(installed) = inbox.installation().await {
+                inbox.notifier(&installed).notify(&inbox.0.pool);
+            }
+        });
+    }
+
+    /// The notifier of the outbox.
+    pub(super) fn notifier(&self, installed: &Installation) -> &PgNotifier {
+        self.0.sharing.notifier.get_or_init(|| {
+            PgNotifier::new(&installed.schema, &format!("{}outbox_events", self.0.options.prefix.as_str()))
+        })
+    }
 }
 
 impl std::fmt::Debug for PgInbox {

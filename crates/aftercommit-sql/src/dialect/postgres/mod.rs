@@ -9,6 +9,7 @@ mod inbox;
 mod installation;
 mod lease;
 mod migrate;
+pub(crate) mod notifier;
 mod options;
 mod outbox;
 mod pooler;

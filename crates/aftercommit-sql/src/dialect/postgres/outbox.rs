@@ -14,11 +14,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use aftercommit_core::facts::RelayHeartbeat;
-use aftercommit_core::handling::is_rebuilding;
+use aftercommit_core::handling::{is_rebuilding, record_append};
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::routes::RouteStore;
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
+};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
@@ -32,6 +34,7 @@ use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Row, Value, bind};
 use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_poll;
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
@@ -44,7 +47,7 @@ use replication::UnconfirmedCommits;
 /// A transactional outbox in PostgreSQL. Cheap to clone.
 ///
 /// A producer or relay opens it directly; a consumer gets it from [`PgInbox::outbox`]. A relay borrows up to
-/// one connection per lane plus four.
+/// one connection per lane plus four, and opens one more to listen for [wake-ups](OutboxStore::wake_relays).
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
@@ -62,6 +65,7 @@ use replication::UnconfirmedCommits;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
 /// outbox.append(&mut tx, &[event]).await?;
 /// tx.commit().await?;
+/// outbox.wake_relays();
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
@@ -204,6 +208,7 @@ impl OutboxStore for PgOutbox {
             return Ok(());
         }
         events.iter().for_each(Event::warn_if_keyless);
+        record_append();
         Producer::new(&self.inbox, db).await?.append(events).await
     }
 
@@ -226,6 +231,20 @@ impl OutboxStore for PgOutbox {
         Producer::new(&self.inbox, db).await?.cancel(id).await
     }
 
+    fn wake_relays(&self) {
+        self.inbox.wake_relays();
+    }
+
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        let listen = async {
+            // The relay's check has found the tables.
+            if let Ok(installed) = self.inbox.installation().await {
+                self.inbox.notifier(&installed).listen(self.pool(), &|| relay.wake()).await;
+            }
+        };
+        futures_util::future::join(self.inbox.sharing().forward_wake_ups(&relay), listen).await;
+    }
+
     async fn claim(
         &self,
         token: &Token,
@@ -233,7 +252,10 @@ impl OutboxStore for PgOutbox {
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let installed = self.inbox.installation().await?;
-        self.scheduler.before_claim(&self.inbox, &installed.outbox.scheduler_lock, wanted).await?;
+        let lock = &installed.outbox.scheduler_lock;
+        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, lock, wanted).await? {
+            return Ok(Vec::new());
+        }
         outbox_claim::claim(self, token, lease, wanted).await
     }
 

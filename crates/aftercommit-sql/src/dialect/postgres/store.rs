@@ -378,7 +378,7 @@ impl PgInbox {
 }
 
 /// Keeps an error or a dropped future from returning the connection to the pool inside a transaction.
-fn closed_on_drop(
+pub(super) fn closed_on_drop(
     conn: PoolConnection<Postgres>,
 ) -> ScopeGuard<PoolConnection<Postgres>, fn(PoolConnection<Postgres>)> {
     scopeguard::guard(conn, |conn| drop(conn.detach()))
@@ -443,6 +443,11 @@ impl InboxStore for PgInbox {
     }
 
     optional_stores!();
+
+    fn wake_relays(&self) {
+        self.0.sharing.wake_relays();
+        self.notify_relays();
+    }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         // The order makes the planner use the primary key instead of scanning other consumers' records.

@@ -15,7 +15,9 @@ use aftercommit_core::handling::is_rebuilding;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::routes::RouteStore;
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
+};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
@@ -30,6 +32,7 @@ use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability};
 use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_poll;
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
@@ -195,22 +198,26 @@ impl OutboxStore for SqliteOutbox {
         append::cancel(db, &self.sql, id).await
     }
 
+    fn wake_relays(&self) {
+        self.inbox.wake_relays();
+    }
+
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        self.inbox.0.sharing.forward_wake_ups(&relay).await;
+    }
+
     async fn claim(
         &self,
         token: &Token,
         lease: Duration,
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
+        // Every claim polls first, because an idle relay must not take the write lock from producers.
+        let mut poll = *wanted;
+        poll.is_poll = true;
         // The write lock already keeps moves apart.
-        self.scheduler.before_claim(&self.inbox, "true", wanted).await?;
-        // An idle relay must not take the write lock from producers.
-        if self
-            .inbox
-            .read::<(i64,)>("claiming events", sqlx::query(self.sql.any_due.clone()))
-            .await?
-            .is_empty()
-        {
-            return self.inbox.open().await?.expect_same_file("claiming events").map(|()| Vec::new());
+        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, "true", &poll).await? {
+            return self.inbox.expect_same_file("claiming events").await.map(|()| Vec::new());
         }
         outbox_claim::claim(self, token, lease, wanted).await
     }

@@ -278,6 +278,14 @@ impl SqliteInbox {
             .map_err(|source| self.0.unavailable("reading the database's path", source))?;
         Ok(Arc::clone(self.0.db_file.get_or_init(|| Arc::new(DatabaseFile::new(file)))))
     }
+
+    /// Fails if the file was moved, deleted or replaced.
+    pub(super) async fn expect_same_file(&self, call: &'static str) -> Result<(), StoreError> {
+        match self.0.db_file.get() {
+            Some(known) => known.expect_unchanged(call),
+            None => self.db_file(&mut *self.acquire().await?).await?.expect_unchanged(call),
+        }
+    }
 }
 
 impl_inbox_admin!(SqliteInbox, SqliteInbox::durability_findings);
@@ -327,6 +335,10 @@ impl InboxStore for SqliteInbox {
     }
 
     optional_stores!();
+
+    fn wake_relays(&self) {
+        self.0.sharing.wake_relays();
+    }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         let sql = self

@@ -18,6 +18,7 @@ use super::super::syntax::{DIALECT, NO_OP, NOW, text};
 use super::{DUE, MySqlOutbox};
 use crate::executor::{Executor as _, Row, list};
 use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
+use crate::outbox_poll::selected;
 use crate::outbox_row::{EventRow as _, claimed};
 
 const CALL: &str = "claiming events";
@@ -60,25 +61,6 @@ enum Candidate {
     /// The position of an event that is in no queue.
     Event(i64),
     Queue(Queue),
-}
-
-/// The request's condition on the events of the window and on the heads of queues.
-fn selected(wanted: &ClaimRequest<'_>) -> String {
-    let ones = wanted.destinations.ones().map(|one| {
-        format!(
-            "destination = {} AND CAST(routing_key AS BINARY) = {}",
-            text(&one.name),
-            text(&one.routing_key)
-        )
-    });
-    let names = wanted.destinations.names().map(|name| format!("destination = {}", text(name)));
-    let is_listed = Vec::from_iter(ones.chain(names).chain(["false".to_owned()])).join(" OR ");
-    let conditions = [
-        Some(format!("({is_listed}) = {}", wanted.destinations.is_only())),
-        wanted.refused.map(|refused| format!("(attempts > 0) = {refused}")),
-        wanted.newer_than.map(|age| format!("next_attempt_at >= {}", DIALECT.clock.ago(age))),
-    ];
-    Vec::from_iter(conditions.into_iter().flatten()).join(" AND ")
 }
 
 struct Claim<'a> {
@@ -138,7 +120,7 @@ impl Claim<'_> {
         let sql = format!(
             "SELECT position, next_attempt_at, queue, aggregate_id, destination FROM {{events}} FORCE INDEX (by_due) \
              WHERE outcome IS NULL AND next_attempt_at <= {NOW} AND {} {after} ORDER BY next_attempt_at, position LIMIT {}",
-            selected(self.wanted),
+            selected(&DIALECT, self.wanted),
             window.size
         );
         let rows = self.run(&sql).await?;
@@ -211,7 +193,7 @@ impl Claim<'_> {
         mut candidates: &[Candidate],
     ) -> Result<VecDeque<(Queue, Vec<i64>)>, StoreError> {
         let mut open = VecDeque::new();
-        let condition = format!("{DUE} AND {}", selected(self.wanted));
+        let condition = format!("{DUE} AND {}", selected(&DIALECT, self.wanted));
         while !candidates.is_empty() && self.remaining() > 0 {
             // If the last events wanted were tried one by one, each blocked queue would cost a round trip.
             let count = self.remaining().max(candidates.len() / 8);

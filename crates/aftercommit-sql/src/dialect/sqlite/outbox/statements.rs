@@ -11,7 +11,6 @@ pub(super) struct Statements {
     /// Takes the write lock, and changes nothing.
     pub(super) lock: SqlStr,
     pub(super) find: SqlStr,
-    pub(super) any_due: SqlStr,
     pub(super) claim: SqlStr,
     pub(super) window_end: SqlStr,
     pub(super) renew: SqlStr,
@@ -57,7 +56,6 @@ impl Statements {
             producer: OutboxSql::new(Backend::Sqlite, None, options.prefix.clone()),
             lock: sql("DELETE FROM {scheduled} WHERE 0"),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ?1"),
-            any_due: sql("SELECT 1 FROM {events} WHERE {due} LIMIT 1"),
             claim: sql(&claim_sql::template(claim_sql::CLAIM)),
             window_end: sql(&claim_sql::template(claim_sql::WINDOW_END)),
             renew: sql(RENEW),

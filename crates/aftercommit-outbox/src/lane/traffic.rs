@@ -1,0 +1,48 @@
+//! Adapts the poll interval to the traffic.
+//!
+//! Only the lane that has claimed the latest new event polls quickly, so more lanes do not mean more polls.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::store::Claimed;
+
+const MIN_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The interval is one part in this many of the time since the last event.
+const IDLE_RATIO: u32 = 10;
+
+/// The interval is at least this many times the duration of a poll, which blocked events or an old snapshot can make long.
+const COST_RATIO: u32 = 2;
+
+/// One lane's view. The lanes of a relay have clones.
+#[derive(Clone, Default)]
+pub(crate) struct Traffic {
+    /// When any lane last finished a batch with a new event.
+    latest: Arc<Mutex<Option<Instant>>>,
+    own: Option<Instant>,
+}
+
+impl Traffic {
+    /// An event that is claimed again has been backing off, and says nothing about the producers.
+    pub(crate) fn is_in(events: &[Claimed]) -> bool {
+        events.iter().any(|event| event.claims <= 1)
+    }
+
+    pub(crate) fn record(&mut self) {
+        self.own = Some(Instant::now());
+        *self.latest() = self.own;
+    }
+
+    /// Returns the wait after an empty poll that `took` this long. `None` if this lane need not poll quickly.
+    pub(crate) fn interval(&self, took: Duration) -> Option<Duration> {
+        let idle_for = self.own.filter(|_| self.own == *self.latest())?.elapsed();
+        Some((idle_for / IDLE_RATIO).max(MIN_INTERVAL).max(took * COST_RATIO))
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
