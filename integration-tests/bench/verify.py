@@ -14,7 +14,8 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from mirror import empty_copy, wait
+from harness import wait
+from mirror import empty_copy
 
 MAX_RATIO = 2
 MAX_MEBIBYTES = 100

@@ -74,7 +74,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Contended => vec![contended::shared_rows(target, options).await?],
         Cell::Recovery => vec![recovery::after_kill(target, options).await?],
         Cell::Latency => vec![latency::slow_stream(target, options).await?],
-        Cell::Bare => vec![relay::bare(target, options).await?],
+        Cell::Bare => Vec::from_iter(relay::bare(target, options).await?),
         Cell::Alone => vec![relay::alone(target, options).await?],
         Cell::Halves => vec![relay::halves(target, options).await?],
         Cell::Two => vec![relay::two(target, options).await?],

@@ -54,8 +54,8 @@ async fn call() -> Result<ExitCode> {
             report::regenerate(&page)?;
             return Ok(ExitCode::SUCCESS);
         }
-        Invocation::RecordMirror(page) => {
-            report::of_mirror(&std::io::read_to_string(std::io::stdin())?).await?.write(&page)?;
+        Invocation::Record(page) => {
+            report::of_script(&std::io::read_to_string(std::io::stdin())?).await?.write(&page)?;
             return Ok(ExitCode::SUCCESS);
         }
         Invocation::Help(text) => {

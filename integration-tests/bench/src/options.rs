@@ -58,7 +58,7 @@ enum Cli {
         file: PathBuf,
     },
     #[command(hide = true)]
-    RecordMirror { file: PathBuf },
+    Record { file: PathBuf },
     #[command(name = child::COMMAND, hide = true)]
     Consume { broker: Product, queue: String, work: Work },
 }
@@ -79,8 +79,8 @@ pub(crate) enum Invocation {
     },
     /// Regenerate this page's table and chart.
     Report(PathBuf),
-    /// Write the results of `mirror.py`, from standard input, to this page.
-    RecordMirror(PathBuf),
+    /// Write the results of a Python script, from standard input, to this page.
+    Record(PathBuf),
     /// Print this help text.
     Help(String),
 }
@@ -173,7 +173,7 @@ impl Options {
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
             Cli::Report { file } => return Ok(Invocation::Report(file)),
-            Cli::RecordMirror { file } => return Ok(Invocation::RecordMirror(file)),
+            Cli::Record { file } => return Ok(Invocation::Record(file)),
             Cli::Consume { broker, queue, work } => return Ok(Invocation::Consume { broker, queue, work }),
         };
         let name = options.subject.name();

@@ -3,8 +3,8 @@
 mod chart;
 mod commit;
 mod data;
-mod mirror;
 mod page;
+mod script;
 mod show;
 mod table;
 mod threshold;
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::Result;
 use crate::options::{Cell, Subject};
 use crate::target::{Product, Settings, Target};
-pub(crate) use mirror::of_mirror;
 pub(crate) use page::regenerate;
+pub(crate) use script::of_script;
 use threshold::Threshold;
 
 /// A median with the smallest and the largest value.

@@ -64,6 +64,11 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "cargo xtask bench mirror --rounds 7",
     ),
     (
+        "bench router [--events N] [--rounds N] [--program FILE] [--write FILE]",
+        "compares a relay with Debezium's outbox event router; the first run downloads Kafka Connect",
+        "cargo xtask bench router --rounds 7",
+    ),
+    (
         "bench verify [--rows N] [--rounds N] [--program FILE]",
         "compares `aftercommit mirror verify` with exporting both tables with psql",
         "cargo xtask bench verify",

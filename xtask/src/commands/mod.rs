@@ -12,9 +12,9 @@ mod help;
 mod lints;
 mod matrix;
 mod metadata;
-mod mirror_bench;
 mod python_checks;
 mod run;
+mod script_bench;
 mod servers;
 mod setup;
 mod testing;
@@ -31,9 +31,14 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "test" => testing::run(rest),
         "shards" => Ok(testing::print_shards()),
         "ci" => ci::run(rest),
-        "bench" if rest.first().is_some_and(|subject| subject == "mirror") => mirror_bench::run(&rest[1..]),
+        "bench" if rest.first().is_some_and(|subject| subject == "mirror") => {
+            script_bench::mirror(&rest[1..])
+        }
+        "bench" if rest.first().is_some_and(|subject| subject == "router") => {
+            script_bench::router(&rest[1..])
+        }
         "bench" if rest.first().is_some_and(|subject| subject == "verify") => {
-            mirror_bench::verify(&rest[1..])
+            script_bench::verify(&rest[1..])
         }
         "bench" => run::bench(rest),
         "book" => book::run(rest),

@@ -4,7 +4,7 @@
 //! from the first publish to the last confirmation, which omits about 0.1% of the work. Afterwards every row must be
 //! `published`, and the broker must hold as many distinct ids. A round runs both sides in both orders.
 //!
-//! - `bare`: against the client alone, with the same body size and publishes in flight.
+//! - `bare`: against the client alone, with the same body size and publishes in flight. It does not run on Kafka.
 //! - `alone`: against a relay whose publishes are confirmed immediately, without a broker.
 //! - `halves`: against those two baselines in sequence. It has the common threshold, because relay, broker and database
 //!   share the CPUs. With separate machines, the slower of broker and database sets the rate.
@@ -27,15 +27,15 @@ use crate::report::Row;
 use crate::rounds::repeat;
 use crate::target::{Product, Target};
 
-/// One relay, against a loop without a database.
-pub(super) async fn bare(target: &Target, options: &Options) -> Result<Row> {
+/// One relay, against a loop without a database. On Kafka, `router.py` compares it with Debezium instead.
+pub(super) async fn bare(target: &Target, options: &Options) -> Result<Option<Row>> {
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
     let thresholds = match target.product {
         Product::RabbitMq => [Some(0.6), Some(0.8)],
-        Product::Kafka => [Some(0.27), Some(0.5)],
+        Product::Kafka => return Ok(None),
         Product::Pulsar | Product::RocketMq => [None, Some(0.8)],
     };
-    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], thresholds).await
+    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], thresholds).await.map(Some)
 }
 
 /// One relay, against the database's limit.

@@ -47,7 +47,7 @@ pub(crate) enum Cell {
     Recovery,
     /// p99 at 100 messages a second ÷ plain
     Latency,
-    /// One relay ÷ confirmed publishes without a database
+    /// One relay ÷ confirmed publishes without a database, except on Kafka (see `cargo xtask bench router`)
     Bare,
     /// One relay ÷ one without a broker, which is the database's limit
     Alone,

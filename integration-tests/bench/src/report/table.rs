@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The comparisons that help a reader choose, with their labels. All others are regression checks.
-const SHOWN: [(&str, &str); 16] = [
+const SHOWN: [(&str, &str); 21] = [
     ("mirror", "Mirror ÷ Debezium's JDBC sink"),
     ("mirror-cpu", "The same: own CPU time"),
     ("mirror-memory", "The same: peak memory"),
@@ -26,6 +26,11 @@ const SHOWN: [(&str, &str); 16] = [
     ("instances-far-4", "Four instances ÷ one, 10 ms away"),
     ("handlers", "Lease mode ÷ ideal"),
     ("bare", "Relay ÷ bare publish"),
+    ("router", "Relay ÷ Debezium's outbox router"),
+    ("router-cpu", "The same: own CPU time"),
+    ("router-memory", "The same: peak memory"),
+    ("router-latency", "The same at 40 events a second: median latency"),
+    ("router-p99", "The same: p99 latency"),
 ];
 
 /// The checks whose time for a million dead letters is stated.

@@ -1,4 +1,4 @@
-//! Provides the program and the servers for the benchmarks of a mirror, which are Python scripts.
+//! Provides the program and the servers for the benchmarks that are Python scripts.
 
 use std::process::Command;
 
@@ -20,6 +20,14 @@ const JAVA: &[&str] = &[
     "-XX:InitiatingHeapOccupancyPercent=35",
     "-XX:MaxInlineLevel=15",
 ];
+
+/// Logical decoding, with the buffers and the WAL size of the shared server, on which the other benchmarks run.
+const OUTBOX_DATABASE: &str = "wal_level = logical\nshared_buffers = 256MB\nmax_wal_size = 2GB";
+
+/// With these, the router publishes an event's key and payload unchanged, as the relay does.
+const ROUTER_CONVERTERS: &str = "\
+key.converter=org.apache.kafka.connect.storage.StringConverter
+value.converter=io.debezium.converters.BinaryDataConverter";
 
 fn wants_help(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--help" || arg == "-h")
@@ -46,7 +54,7 @@ pub(crate) fn verify(args: &[String]) -> Result<bool> {
 }
 
 /// `cargo xtask bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE] [--write FILE]`
-pub(crate) fn run(args: &[String]) -> Result<bool> {
+pub(crate) fn mirror(args: &[String]) -> Result<bool> {
     let Some(mut script) = script("mirror.py", args)? else { return Ok(false) };
     if wants_help(args) {
         return succeeds(&mut script);
@@ -68,6 +76,29 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         ("SOURCE_WORKER_URL", source.url()),
         ("SINK_WORKER_URL", sink.url()),
         ("SINK_WORKER_PID", pid.to_string()),
+    ]);
+    succeeds(&mut script)
+}
+
+/// `cargo xtask bench router [--events N] [--rounds N] [--program FILE] [--write FILE]`
+pub(crate) fn router(args: &[String]) -> Result<bool> {
+    let Some(mut script) = script("router.py", args)? else { return Ok(false) };
+    if wants_help(args) {
+        return succeeds(&mut script);
+    }
+    script.envs(servers::start_named(&["kafka".to_owned()])?);
+
+    println!("starting Kafka Connect; the first run downloads it");
+    let bootstrap = kafka::bootstrap()?;
+    let database = postgres::Node::start(postgres::NodeOptions { extra_config: OUTBOX_DATABASE })?;
+    let options = connect::NodeOptions { extra_config: ROUTER_CONVERTERS, java: Some(JAVA) };
+    let worker = connect::Node::start(&bootstrap, options)?;
+    let pid = worker.pid().ok_or_else(|| Error::new("the worker of the router exited after its start"))?;
+    script.envs([
+        ("AFTERCOMMIT_POSTGRES_URL", database.url()),
+        ("BOOTSTRAP", bootstrap),
+        ("WORKER_URL", worker.url()),
+        ("WORKER_PID", pid.to_string()),
     ]);
     succeeds(&mut script)
 }
