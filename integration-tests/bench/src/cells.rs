@@ -107,6 +107,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Config => vec![config::against_rust(target, options).await?],
         Cell::Publish => publish::long_file(target, options).await?,
         Cell::Handlers => vec![lease::slow_handlers(target, options).await?],
+        Cell::HandlersNoWrite => vec![lease::without_write(target, options).await?],
         Cell::Large => large::large_inbox(target, options).await?.into(),
         Cell::Healthy => vec![stored::healthy(target, options).await?],
         Cell::Waiting => vec![stored::waiting(target, options).await?],

@@ -30,6 +30,8 @@ pub(crate) struct Fixture {
     pub(crate) name: String,
     /// Added to the number of each message, for runs that share an inbox.
     pub(crate) first_number: u32,
+    /// The table in which each message must leave exactly one row.
+    pub(crate) verified_table: &'static str,
     queue: Box<dyn Queue>,
     schema: Schema,
     wal: i64,
@@ -38,7 +40,7 @@ pub(crate) struct Fixture {
 /// What the database and the broker report after a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counted {
-    /// Transactions that wrote business rows.
+    /// Transactions that wrote the verified rows.
     pub(crate) commits: i64,
     pub(crate) wal_bytes: i64,
     pub(crate) acks: AckStats,
@@ -52,7 +54,15 @@ impl Fixture {
         let name = format!("bench_{}_{}_{number}", since.as_secs(), std::process::id());
         let schema = Schema::create(target, &name).await?;
         let queue = queue::open(target, &name).await?;
-        Ok(Self { target: target.clone(), name, first_number: 0, queue, schema, wal: 0 })
+        Ok(Self {
+            target: target.clone(),
+            name,
+            first_number: 0,
+            verified_table: "effects",
+            queue,
+            schema,
+            wal: 0,
+        })
     }
 
     /// Connection options with this run's schema as the search path.
@@ -114,7 +124,7 @@ impl Fixture {
 
     /// Checks that this many messages wrote exactly one row each, and returns the number of their transactions.
     pub(crate) async fn verify_effects(&mut self, messages: u32) -> Result<i64> {
-        let (rows, ids, commits) = self.schema.count_effects(&self.name).await?;
+        let (rows, ids, commits) = self.schema.count_effects(&self.name, self.verified_table).await?;
         if rows != i64::from(messages) || ids != rows {
             return Err(Error::new(format!(
                 "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"

@@ -83,8 +83,10 @@ pub(crate) enum Cell {
     OrderedMysql,
     /// A mirror on MySQL ÷ plain at 16, with the database 2 ms away, on RabbitMQ and Kafka
     MirrorMysql,
-    /// Slow handlers in lease mode ÷ the ideal rate
+    /// Slow handlers in lease mode, whose completions insert a row ÷ the ideal rate
     Handlers,
+    /// The same with completions that run no user code
+    HandlersNoWrite,
     /// With --rows inbox records ÷ without, also during pruning
     Large,
     /// Peak memory with messages of 10 MB (4 MB on Pulsar and RocketMQ), and with ten times the backlog
@@ -178,7 +180,7 @@ impl Subject {
                 Cell::Search,
                 Cell::Console,
             ],
-            Self::Lease => &[Cell::Handlers],
+            Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
         }

@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The comparisons that help a reader choose, with their labels. All others are regression checks.
-const SHOWN: [(&str, &str); 21] = [
+const SHOWN: [(&str, &str); 22] = [
     ("mirror", "Mirror ÷ Debezium's JDBC sink"),
     ("mirror-cpu", "The same: own CPU time"),
     ("mirror-memory", "The same: peak memory"),
@@ -24,7 +24,8 @@ const SHOWN: [(&str, &str); 21] = [
     ("ordered-mysql", "The same, on MySQL"),
     ("mirror-mysql", "Mirror on MySQL ÷ plain, 2 ms away"),
     ("instances-far-4", "Four instances ÷ one, 10 ms away"),
-    ("handlers", "Lease mode ÷ ideal"),
+    ("handlers", "Lease mode with a write at completion ÷ ideal"),
+    ("handlers-no-write", "Lease mode without a write ÷ ideal"),
     ("bare", "Relay ÷ bare publish"),
     ("router", "Relay ÷ Debezium's outbox router"),
     ("router-cpu", "The same: own CPU time"),
