@@ -207,12 +207,24 @@ pub(crate) fn subscription(queue: &str) -> Result<Subscription> {
 }
 
 pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broker>> {
+    connect(target, |kafka| kafka.with_group(group(queue))).await
+}
+
+/// A connection for several subscriptions. On Kafka each has its default group, whose name is that of [`group`].
+pub(crate) async fn broker_for_all_queues(target: &Target) -> Result<Arc<dyn Broker>> {
+    connect(target, |kafka| kafka).await
+}
+
+async fn connect(
+    target: &Target,
+    configure_kafka: impl FnOnce(aftercommit_kafka::Config) -> aftercommit_kafka::Config,
+) -> Result<Arc<dyn Broker>> {
     let url = &target.broker_url();
     Ok(match target.product {
         Product::RabbitMq => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await?,
         Product::Kafka => {
             let config = aftercommit_kafka::Config::new(url)?;
-            aftercommit_kafka::connect(config.with_group(group(queue))).await?
+            aftercommit_kafka::connect(configure_kafka(config)).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
         Product::RocketMq => aftercommit_rocketmq::connect(aftercommit_rocketmq::Config::new(url)?).await?,

@@ -1,6 +1,8 @@
 //! The cells: one comparison each.
 
+mod append;
 mod backlog;
+mod chain;
 mod config;
 mod console;
 mod contended;
@@ -75,6 +77,8 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Recovery => vec![recovery::after_kill(target, options).await?],
         Cell::Latency => vec![latency::slow_stream(target, options).await?],
         Cell::Bare => Vec::from_iter(relay::bare(target, options).await?),
+        Cell::Chain => vec![chain::three_handlers(target, options).await?],
+        Cell::Append => Vec::from_iter(append::with_wake_ups(target, options).await?),
         Cell::Alone => vec![relay::alone(target, options).await?],
         Cell::Halves => vec![relay::halves(target, options).await?],
         Cell::Two => vec![relay::two(target, options).await?],

@@ -38,7 +38,7 @@ const SPECIFIC: [(&str, &[Subject]); 10] = [
 enum Cli {
     /// Compare the inbox with hand-written consumer loops
     Inbox(Options),
-    /// Compare the relay with loops that only publish
+    /// Measure the relay's rate and latency, and the cost of waking it
     Relay(Options),
     /// Compare 200 handlers of 100 ms on a pool of 10 with the ideal 2000/s
     Lease(Options),
@@ -117,20 +117,20 @@ pub(crate) struct Options {
     /// Maximum of unsettled messages, except in the recovery, instances-far, slow-key and fifo cells (default: 3 × lanes × max_batch, at least 400)
     #[arg(long, value_parser = at_least::<u16>(1))]
     pub(crate) prefetch: Option<u16>,
-    /// Pending events at the start of a run (backlog cells: 1.5 times and a tenth as many)
+    /// Pending events at the start of a run (backlog cells: 1.5 times and a tenth as many; append writes a fifth as many)
     #[arg(long, default_value_t = 100_000, value_parser = at_least::<u32>(100))]
     pub(crate) events: u32,
     /// Rows in the large table. Relay: published events (the default takes about 4 GB, and minutes to fill).
     /// Retention: inbox records, plus a tenth as many expired ones (2 GB)
     #[arg(long, default_value_t = 10_000_000)]
     pub(crate) rows: u32,
-    /// Concurrent claims per relay
+    /// Concurrent claims per relay, except in the chain cell
     #[arg(long, default_value_t = 2, value_parser = at_least::<usize>(1))]
     pub(crate) lanes: usize,
-    /// Events per claim
+    /// Events per claim, except in the chain cell
     #[arg(long, default_value_t = 1000, value_parser = at_least::<usize>(1))]
     pub(crate) batch: usize,
-    /// Publishes in flight, for both the relay and the baseline
+    /// Publishes in flight, for both the relay and the baseline, except in the chain cell
     #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]
     pub(crate) in_flight: usize,
     /// Print the report as JSON

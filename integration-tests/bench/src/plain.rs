@@ -8,6 +8,7 @@
 //! database error. They also ignore keys, which only Kafka messages have, while aftercommit handles each key in order.
 
 mod batch;
+mod chain;
 mod client;
 mod kafka;
 mod mysql;
@@ -31,6 +32,7 @@ use tokio::task::JoinSet;
 use crate::error::Result;
 use crate::meter::Meter;
 use crate::target::{Product, Target};
+pub(crate) use chain::Link;
 use client::{Client, Delivery};
 
 /// The consumer's name in the inbox.
@@ -65,6 +67,14 @@ pub(crate) enum Writes {
     PerMessage,
 }
 
+/// What the workers do with their messages.
+pub(crate) enum Work {
+    /// They write one business row for each.
+    Apply(Writes),
+    /// They are one handler of a chain, on PostgreSQL.
+    Chain(Link),
+}
+
 /// A running baseline.
 pub(crate) struct Loop {
     workers: JoinSet<Result<()>>,
@@ -93,27 +103,27 @@ pub(crate) async fn start(
     target: &Target,
     queue: &str,
     shape: Shape,
-    writes: Writes,
+    work: &Work,
     meter: &Arc<Meter>,
 ) -> Result<Loop> {
     let databases = connect(target, queue, shape.connections).await?;
     Ok(match target.product {
         Product::RabbitMq => {
-            spawn(rabbitmq::open(&target.url, queue, shape.prefetch).await?, databases, shape, writes, meter)
+            spawn(rabbitmq::open(&target.url, queue, shape.prefetch).await?, databases, shape, work, meter)
         }
         Product::Kafka => {
-            spawn(kafka::open(target.bootstrap(), queue, shape, meter)?, databases, shape, writes, meter)
+            spawn(kafka::open(target.bootstrap(), queue, shape, meter)?, databases, shape, work, meter)
         }
         Product::Pulsar => {
             let (url, _) = target.pulsar()?;
             let client = pulsar::open(url, queue, shape.prefetch, meter).await?;
-            spawn(client, databases, shape, writes, meter)
+            spawn(client, databases, shape, work, meter)
         }
         Product::RocketMq => spawn(
             rocketmq::open(&target.url, queue, shape.prefetch, meter).await?,
             databases,
             shape,
-            writes,
+            work,
             meter,
         ),
     })
@@ -136,7 +146,7 @@ fn spawn<D: Delivery>(
     client: Client<D>,
     databases: Vec<Database>,
     shape: Shape,
-    writes: Writes,
+    work: &Work,
     meter: &Arc<Meter>,
 ) -> Loop {
     let deliveries = Arc::new(Mutex::new(client.deliveries));
@@ -145,11 +155,14 @@ fn spawn<D: Delivery>(
     for database in databases {
         let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
         let worker = Worker { deliveries, meter };
-        match database {
-            Database::Postgres(database) if shape.batch > 1 => {
-                workers.spawn(worker.batches(database, shape.batch, writes))
+        match (database, work) {
+            (Database::Postgres(database), Work::Chain(link)) => {
+                workers.spawn(worker.chained(database, link.clone()))
             }
-            database => workers.spawn(worker.singles(database)),
+            (Database::Postgres(database), Work::Apply(writes)) if shape.batch > 1 => {
+                workers.spawn(worker.batches(database, shape.batch, *writes))
+            }
+            (database, _) => workers.spawn(worker.singles(database)),
         };
     }
     Loop { workers, closing: client.closing }

@@ -13,7 +13,7 @@ use crate::app::{self, RunningConsumer, Workload};
 use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
-use crate::plain::{self, Shape, Writes};
+use crate::plain::{self, Shape, Work, Writes};
 use crate::process::wait_until_idle;
 use crate::target::Target;
 
@@ -70,7 +70,9 @@ impl Side {
             Variant::Plain | Variant::PlainShared => {
                 let writes =
                     if self.variant == Variant::Plain { Writes::SetBased } else { Writes::PerMessage };
-                let plain = plain::start(&fixture.target, &fixture.name, self.shape, writes, meter).await?;
+                let plain =
+                    plain::start(&fixture.target, &fixture.name, self.shape, &Work::Apply(writes), meter)
+                        .await?;
                 Started::Plain(Box::new(plain))
             }
         })

@@ -49,6 +49,10 @@ pub(crate) enum Cell {
     Latency,
     /// One relay ÷ confirmed publishes without a database, except on Kafka (see `cargo xtask bench router`)
     Bare,
+    /// Median latency of three handlers in a chain on an idle `Service` ÷ handlers that publish directly after their commit
+    Chain,
+    /// 16 connections that append, commit and wake the relays ÷ without waking, with the first broker only
+    Append,
     /// One relay ÷ one without a broker, which is the database's limit
     Alone,
     /// One relay ÷ the baselines of bare and alone in sequence
@@ -156,6 +160,8 @@ impl Subject {
             ],
             Self::Relay => &[
                 Cell::Bare,
+                Cell::Chain,
+                Cell::Append,
                 Cell::Alone,
                 Cell::Halves,
                 Cell::Two,

@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The comparisons that help a reader choose, with their labels. All others are regression checks.
-const SHOWN: [(&str, &str); 22] = [
+const SHOWN: [(&str, &str); 23] = [
     ("mirror", "Mirror ÷ Debezium's JDBC sink"),
     ("mirror-cpu", "The same: own CPU time"),
     ("mirror-memory", "The same: peak memory"),
@@ -32,6 +32,7 @@ const SHOWN: [(&str, &str); 22] = [
     ("router-memory", "The same: peak memory"),
     ("router-latency", "The same at 40 events a second: median latency"),
     ("router-p99", "The same: p99 latency"),
+    ("chain", "Three handlers in a chain: median latency ÷ direct publishing"),
 ];
 
 /// The checks whose time for a million dead letters is stated.
