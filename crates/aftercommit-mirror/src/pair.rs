@@ -8,7 +8,6 @@ use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::Mirror;
-use super::records::Scope;
 use super::state::{SOURCE, Source, parse};
 use super::table::{Column, Table, quote};
 use super::target::reader::Located;
@@ -27,8 +26,6 @@ pub struct Pair<'a> {
     pub(super) original: Located,
     /// `None` if it does not exist.
     pub(super) copy: Option<Located>,
-    /// Where its records are, if they can be read.
-    pub(super) scope: Option<Scope>,
 }
 
 /// The two databases of a comparison.
@@ -108,7 +105,7 @@ impl<'a> Pair<'a> {
                     subscription.source, original.database
                 )));
             }
-            return Ok(Self { subscription, mirror, original, copy, scope });
+            return Ok(Self { subscription, mirror, original, copy });
         }
         Err(CommandError::Usage(format!(
             "found no original of {} under the name {} in {}; correct --original or the role's privileges, or pass --table \

@@ -73,11 +73,32 @@ mod postgres {
 
     use crate::database::Database;
     use crate::job::Job;
+    use crate::service::Service;
 
     #[test]
     fn first_start_may_write_to_the_outbox() {
         let database = Database::new();
         super::first_start_may_write_to_the_outbox(Some(database.url()));
+    }
+
+    #[test]
+    fn commit_with_an_event_wakes_the_relay_of_another_process() {
+        let sql = "INSERT INTO outbox_events (destination, routing_key) VALUES ('', 's')";
+        for batches in ["max_batch = 1", "max_batch = 10"] {
+            let database = Database::new();
+            // Each event is the next message, until the fifth.
+            let config =
+                format!("{batches}\n[on.'*']\nsql = \"{sql}; DELETE FROM outbox_events WHERE position > 5\"");
+            let job = Job::new(Some(database.url()), "CREATE TABLE t (n int)", &config);
+            let mut consumer = job.start(&[]);
+            let arguments =
+                ["--database", &database.url(), "--broker", "sqlqueue:queue.db", "--poll-every", "1h"];
+            let mut relay = Service::start(&job.home, &[&["relay"][..], &arguments].concat());
+            relay.until_logged("relay started");
+            job.rows(&format!("{sql}; NOTIFY aftercommit, 'outbox_events'"));
+            consumer
+                .until("five messages", |_| job.rows("SELECT count(*)::text FROM inbox_messages") == ["5"]);
+        }
     }
 
     #[test]

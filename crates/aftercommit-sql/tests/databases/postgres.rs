@@ -9,6 +9,7 @@ mod grants;
 mod hosted;
 mod idle;
 mod imitated;
+mod notifications;
 mod outbox_backlog;
 mod outbox_plans;
 mod outbox_standby;

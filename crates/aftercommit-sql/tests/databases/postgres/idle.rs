@@ -31,7 +31,7 @@ async fn count_responses(
     }
 }
 
-async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUsize>) -> PgConnectOptions {
+pub(super) async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUsize>) -> PgConnectOptions {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (port, upstream) =
         (listener.local_addr().unwrap().port(), (server.get_host().to_owned(), server.get_port()));
