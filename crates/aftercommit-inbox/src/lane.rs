@@ -44,6 +44,9 @@ use crate::scheduler::Scheduler;
 /// How often a waiting lane drops lost deliveries, for which a rebalance may be waiting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long after an infrastructure failure a lane keeps a message that is in flight elsewhere, and so keeps consumption paused.
+const MAX_OUTAGE_RECHECK: Duration = Duration::from_secs(15);
+
 pub(crate) struct Lane {
     index: usize,
     context: Arc<Context>,

@@ -9,10 +9,10 @@ use std::time::Duration;
 use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
-use super::Lane;
 use super::plan::{BatchPlan, Group};
 use super::prepare::begin_ahead;
 use super::transaction::TransactionEnd;
+use super::{Lane, MAX_OUTAGE_RECHECK};
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job};
@@ -37,6 +37,7 @@ impl Lane {
         let mut plan = BatchPlan::new(jobs);
         // Another message of the batch may succeed during a reported outage, because it does not need the dependency.
         let mut reported_by = None;
+        let mut waits_until = Instant::now();
         while let Some(mut group) = plan.next(self.context.batch_size.get()) {
             if self.connection.stop().is_cancelled() {
                 plan.stop(group);
@@ -89,6 +90,7 @@ impl Lane {
                     reported_by = job.map(|job| job.id.clone());
                     let backoff = self.pause_for_infrastructure(&failed);
                     self.back_off(&group.jobs, backoff).await;
+                    waits_until = Instant::now() + MAX_OUTAGE_RECHECK;
                     plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
                 }
                 TransactionEnd::Unavailable { explicit, error } => {
@@ -103,9 +105,11 @@ impl Lane {
                     self.context.batch_size.contended(group.jobs.len());
                     self.connection.stop_trying();
                     self.connection.recover(&error, group.reruns).await;
+                    // Another instance has a copy, which says nothing about the outage that this one has reported.
+                    let reports_outage = self.outage.is_some() && Instant::now() < waits_until;
                     // A single lane keeps the order of the whole source.
                     let dispatch = &self.context.dispatch;
-                    let may_hold = dispatch.lanes() > 1;
+                    let may_hold = dispatch.lanes() > 1 && !reports_outage;
                     plan.after_held_claim(group, || {
                         may_hold.then(|| dispatch.update(|it, now| it.recheck_delay(took, now)))
                     });

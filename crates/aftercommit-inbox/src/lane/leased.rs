@@ -15,7 +15,7 @@ use crate::failures::stored_rows;
 use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict, unrecorded};
-use crate::lane::Lane;
+use crate::lane::{Lane, MAX_OUTAGE_RECHECK};
 use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
 use crate::lease::offload::offload;
@@ -27,8 +27,6 @@ use crate::store::{ClaimHeld, is_caused_by};
 /// the lease expires.
 const MIN_RECHECK: Duration = Duration::from_millis(200);
 const MAX_RECHECK: Duration = Duration::from_secs(1);
-/// How long after an infrastructure failure its lane keeps such a message, and so keeps consumption paused.
-const MAX_OUTAGE_RECHECK: Duration = Duration::from_secs(15);
 const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
 
 impl Lane {

@@ -1,5 +1,7 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
+use std::pin::pin;
+
 use aftercommit_core::handling::{Handling, detect_append};
 use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
@@ -112,7 +114,7 @@ impl Transaction<'_> {
         let by_id = self.claim(session, jobs).await.map_err(unhandled)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
-        let (handled, has_appended) = detect_append(self.handle(session, jobs, &claimed)).await;
+        let (handled, has_appended) = detect_append(pin!(self.handle(session, jobs, &claimed))).await;
         let handled = handled?;
         let (done, not_started) = claimed.split_at(handled.len());
         let decided = not_started.first().copied().unwrap_or(jobs.len());
