@@ -57,16 +57,16 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CommandError> 
     };
     // A failure is reported only once the log is installed, so that it has the log's format.
     let exporter = telemetry::start(command);
-    let spans = exporter.as_ref().ok().and_then(Option::as_ref).map(Exporter::layer);
-    let is_logged = filter_fn(|metadata| output::is_json() || metadata.target() != STATUS)
+    let is_json = output::is_json();
+    let is_logged = filter_fn(move |metadata| is_json || metadata.target() != STATUS)
         .with_max_level_hint(LevelFilter::TRACE);
-    let status = (!output::is_json())
-        .then(|| StatusLines.with_filter(Targets::new().with_target(STATUS, Level::INFO)));
-    tracing_subscriber::registry()
-        .with(log.with_filter(filter.and(is_logged)))
-        .with(status)
-        .with(spans)
-        .init();
+    // Not optional layers: an absent one has no filter, so every span would be created, also with no layer to receive it.
+    let mut layers = vec![log.with_filter(filter.and(is_logged)).boxed()];
+    if !is_json {
+        layers.push(StatusLines.with_filter(Targets::new().with_target(STATUS, Level::INFO)).boxed());
+    }
+    layers.extend(exporter.as_ref().ok().and_then(Option::as_ref).map(|it| it.layer().boxed()));
+    tracing_subscriber::registry().with(layers).init();
     // The parent of a child process has already warned.
     if is_invalid && !matches!(command, Command::Role) {
         output::warn("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
