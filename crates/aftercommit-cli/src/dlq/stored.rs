@@ -21,7 +21,8 @@ use crate::{audit, exit, output};
 
 pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> Result<u8, CommandError> {
     const MISSING: &str = "retrying message not found; `aftercommit dlq list --state retrying` lists them";
-    let (filter, usage) = (args.letters.filter(), |what: &str| Err(CommandError::Usage(what.to_owned())));
+    let filter = args.letters.filter();
+    let usage = |what: &str| Err(CommandError::Usage(what.to_owned()));
     if !target.is_database {
         return usage(
             "only a retry in a database can be dead-lettered; pass --database URL and --failures database",

@@ -21,7 +21,8 @@ impl LabSource {
 
     fn instrument(&self, delivery: Delivery, receipt: Receipt) -> Delivery {
         self.journal.received(&receipt);
-        let (journal, trigger) = (self.journal.clone(), self.trigger.clone());
+        let journal = self.journal.clone();
+        let trigger = self.trigger.clone();
         delivery.map_acker(|inner| Box::new(LabAcker { inner, receipt, journal, trigger }))
     }
 }
@@ -40,7 +41,8 @@ impl Source for LabSource {
         if self.pending.is_none() {
             self.pending = Some(self.inner.recv(max).await?.into_vec());
         }
-        let (mut receipts, hint) = (Vec::new(), self.inner.capabilities().hint);
+        let mut receipts = Vec::new();
+        let hint = self.inner.capabilities().hint;
         for delivery in self.pending.as_deref().unwrap_or_default() {
             receipts.push(self.journal.receipt(&delivery.message, delivery.redelivered, hint).await);
         }
