@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox};
-use aftercommit::{Event, EventType, Router, Service, ServiceHandle, Subscription};
+use aftercommit::{Event, EventType, Router, Service, Subscription};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -72,7 +72,6 @@ impl EventType for ReservationChanged {
 #[derive(Clone)]
 struct Shop {
     store: SqliteInbox,
-    service: ServiceHandle,
 }
 
 impl Shop {
@@ -83,7 +82,7 @@ impl Shop {
         let Some(version) = version else { return Ok(StatusCode::CONFLICT) };
         self.store.outbox().append(&mut tx, &event.in_sequence(format!("order-{id}"), version)?).await?;
         tx.commit().await?;
-        self.service.wake_relay();
+        self.store.outbox().wake_relays();
         Ok(StatusCode::ACCEPTED)
     }
 }
@@ -182,7 +181,7 @@ async fn main() -> anyhow::Result<()> {
     let api = axum::Router::new()
         .route("/orders/{id}", put(place).delete(cancel).get(show))
         .merge(service.endpoints()?)
-        .with_state(Shop { store, service: service.handle() });
+        .with_state(Shop { store });
     let listener = tokio::net::TcpListener::bind(args.listen).await?;
     println!("listening on http://{}", listener.local_addr()?);
     let server = axum::serve(listener, api).with_graceful_shutdown(service.handle().stopping());

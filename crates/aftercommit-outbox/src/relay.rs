@@ -84,7 +84,7 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets the maximum number of events per claim. Default: 1000. A claim also stops at 8 MiB of payloads.
+    /// Sets the maximum number of events per claim. Default: 2000. A claim also stops at 8 MiB of payloads.
     ///
     /// Claims start at 200 events, and double while they are full and quickly confirmed.
     #[must_use]

@@ -19,13 +19,16 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_outbox::{ClaimRequest, Claimed, Token};
 use async_trait::async_trait;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 pub(crate) use crate::scan_hint::ScanHint;
 
 /// A key that is lower than every sequence and position.
 pub(crate) const BEFORE_ALL: &str = "-9223372036854775807";
 
-/// The first window has twice the limit and this many events, since a concurrent claim may have locked some.
+/// The first window has this many events beyond the limit, since some may be blocked. A larger one has more queues, so the claim
+/// would take less of each, and the rest would block the next claim's window.
 const WINDOW_MARGIN: usize = 256;
 
 /// Windows grow up to this size while they yield too little, which bounds the duration of a statement.
@@ -33,7 +36,10 @@ const MAX_WINDOW: usize = 32_768;
 
 /// A claim looks for other queues if the window has fewer than one for this many wanted events. With the relay's defaults, that is
 /// one queue for each publish in flight.
-const EVENTS_PER_QUEUE: usize = 5;
+const EVENTS_PER_QUEUE: usize = 10;
+
+/// The longest wait for another claim of this relay, which may be waiting for a distant server or a standby.
+const MAX_TURN_WAIT: Duration = Duration::from_millis(50);
 
 /// A claim that has events stops looking for more after this long, because their lease has begun.
 const MAX_SEARCH: Duration = Duration::from_secs(1);
@@ -61,7 +67,13 @@ pub(crate) trait WindowStore: Sync {
     /// The database's type for a due time.
     type Time: Clone + Ord + Send + Sync;
 
+    /// Whether a window also has the leased events, and so needs room for those of another claim.
+    const WINDOW_HAS_LEASED: bool = false;
+
     fn scan_hint(&self) -> &ScanHint<Cursor<Self::Time>>;
+
+    /// Held during a claim of new events. Concurrent ones would read the same window, and all but one would find it locked.
+    fn turn(&self) -> &Mutex<()>;
 
     async fn claim_window(
         &self,
@@ -79,6 +91,10 @@ pub(crate) async fn claim<S: WindowStore>(
     lease: Duration,
     wanted: &ClaimRequest<'_>,
 ) -> Result<Vec<Claimed>, StoreError> {
+    let _turn = match wanted.refused {
+        Some(false) => timeout(MAX_TURN_WAIT, store.turn().lock()).await.ok(),
+        _ => None,
+    };
     let mut claim =
         Claim { store, token, lease, wanted: *wanted, started: Instant::now(), events: Vec::new() };
     if let Err(error) = claim.search().await {
@@ -88,18 +104,18 @@ pub(crate) async fn claim<S: WindowStore>(
         // These events would otherwise wait for their lease to expire.
         tracing::warn!(error = %inert(chain(&error)), "failed to claim more events; publishing those already claimed");
     }
-    claim.events.sort_by_cached_key(|(position, _)| *position);
+    claim.events.sort_by_cached_key(|((_, position), _)| *position);
     Ok(claim.events.into_iter().map(|(_, event)| event).collect())
 }
 
-struct Claim<'a, S> {
+struct Claim<'a, S: WindowStore> {
     store: &'a S,
     token: &'a Token,
     lease: Duration,
     /// Its limits are what remains.
     wanted: ClaimRequest<'a>,
     started: Instant,
-    events: Vec<(i64, Claimed)>,
+    events: Vec<(Cursor<S::Time>, Claimed)>,
 }
 
 /// How a scan ended.
@@ -145,7 +161,8 @@ impl<S: WindowStore> Claim<'_, S> {
 
     async fn scan(&mut self, after: Option<Cursor<S::Time>>) -> Result<Scan<S::Time>, StoreError> {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let size = number(self.wanted.most.saturating_mul(2).saturating_add(WINDOW_MARGIN));
+        let claims = if S::WINDOW_HAS_LEASED { 2 } else { 1 };
+        let size = number(self.wanted.most.saturating_mul(claims).saturating_add(WINDOW_MARGIN));
         let mut window = Window { after, size, min_queues: number(self.wanted.most / EVENTS_PER_QUEUE) };
         loop {
             let Found { events, end } =
@@ -170,11 +187,14 @@ impl<S: WindowStore> Claim<'_, S> {
     }
 
     fn add(&mut self, events: Vec<(Cursor<S::Time>, Claimed)>) {
-        for ((_, position), event) in events {
-            self.wanted.most = self.wanted.most.saturating_sub(1);
-            self.wanted.bytes =
-                self.wanted.bytes.saturating_sub(event.message.body.as_ref().map_or(0, |it| it.len()));
-            self.events.push((position, event));
+        let bytes = events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
+        self.wanted.most = self.wanted.most.saturating_sub(events.len());
+        self.wanted.bytes = self.wanted.bytes.saturating_sub(bytes);
+        // One window usually fills the claim, and an allocator keeps large blocks for a while.
+        if self.events.is_empty() {
+            self.events = events;
+        } else {
+            self.events.extend(events);
         }
     }
 }

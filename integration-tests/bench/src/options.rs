@@ -128,7 +128,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 2, value_parser = at_least::<usize>(1))]
     pub(crate) lanes: usize,
     /// Events per claim, except in the chain cell
-    #[arg(long, default_value_t = 1000, value_parser = at_least::<usize>(1))]
+    #[arg(long, default_value_t = 2000, value_parser = at_least::<usize>(1))]
     pub(crate) batch: usize,
     /// Publishes in flight, for both the relay and the baseline, except in the chain cell
     #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]

@@ -34,7 +34,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             lanes: 2,
-            batch: 1000,
+            batch: 2000,
             in_flight: 200,
             lease: Duration::from_secs(60),
             publish_timeout: Duration::from_secs(30),

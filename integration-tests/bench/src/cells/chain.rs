@@ -4,7 +4,7 @@
 //! append the next event, which its relay publishes. The baseline's handlers have 4 connections each, and publish directly
 //! after their commit.
 //!
-//! Messages are sent one at a time: 30 to warm up, and then 9 that each follow a random pause. These are timed from before the
+//! Messages are sent one at a time: 30 to warm up, and then 5 that each follow a random pause. These are timed from before the
 //! publish until the third handler's insert returns. The last commit is excluded, because a handler cannot observe it.
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -37,11 +37,11 @@ const TITLE: &str = "three handlers in a chain, median latency ÷ publishing dir
 const HOPS: u32 = 3;
 /// These are not timed, because they wait for groups to form and for each connection to prepare its statements.
 const WARM_UP: u32 = 30;
-const SAMPLES: u32 = 9;
+const SAMPLES: u32 = 5;
 const MESSAGES: u32 = WARM_UP + SAMPLES;
-/// Longer than the 250 ms between the polls of an idle relay.
-const MIN_PAUSE: Duration = Duration::from_millis(400);
-/// One such interval, so that messages arrive at every phase of the poll.
+/// The time in which the relay's poll slows to its idle interval.
+const MIN_PAUSE: Duration = Duration::from_millis(2500);
+/// That interval, so that messages arrive at every phase of the poll.
 const PAUSE_SPREAD_MICROS: u64 = 250_000;
 
 /// A handler of the service.

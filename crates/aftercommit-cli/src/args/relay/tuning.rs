@@ -14,7 +14,7 @@ pub(crate) struct Tuning {
     /// Number of concurrent claim loops. The connection pool grows with it (default: 2)
     #[arg(long, value_name = "N", value_parser = count(1000), help_heading = HEADING)]
     pub(crate) lanes: Option<usize>,
-    /// Maximum number of events per claim (default: 1000)
+    /// Maximum number of events per claim (default: 2000)
     #[arg(long, value_name = "N", value_parser = count(1_000_000), help_heading = HEADING)]
     batch: Option<usize>,
     /// Maximum number of unconfirmed publishes (default: 200)

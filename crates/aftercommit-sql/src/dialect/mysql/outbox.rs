@@ -75,6 +75,7 @@ pub struct MySqlOutbox {
     statements: Arc<OutboxSql>,
     scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Arc<WaitingCommits>,
 }
 
@@ -137,6 +138,7 @@ impl MySqlOutbox {
             statements,
             scheduler: Arc::default(),
             scan_hint: Arc::default(),
+            turn: Arc::default(),
             waiting: Arc::default(),
         }
     }

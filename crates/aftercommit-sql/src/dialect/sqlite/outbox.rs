@@ -66,6 +66,7 @@ pub struct SqliteOutbox {
     sql: Arc<Statements>,
     scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<String>>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl SqliteOutbox {
@@ -126,7 +127,7 @@ impl SqliteOutbox {
 
     pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
         let sql = Arc::new(Statements::new(inbox.options()));
-        Self { inbox, sql, scheduler: Arc::default(), scan_hint: Arc::default() }
+        Self { inbox, sql, scheduler: Arc::default(), scan_hint: Arc::default(), turn: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.

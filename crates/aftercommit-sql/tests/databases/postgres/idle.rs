@@ -1,4 +1,4 @@
-//! The statements of idle consumers in their first minute, which has the most.
+//! The statements of idle consumers and relays in their first minute, which has the most.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -7,6 +7,7 @@ use std::time::Duration;
 use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::Subscription;
 use aftercommit_inbox::{Consumer, Retention, Running};
+use aftercommit_outbox::Relay;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -48,7 +49,7 @@ pub(super) async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUs
     server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable)
 }
 
-async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
+async fn statements_per_minute(consumers: usize, sources: usize, has_relay: bool) -> usize {
     let (sandbox, broker, count) = (shared_sandbox().await, crate::sandbox::broker(), Arc::default());
     let server = counting_proxy(sandbox.server(), Arc::clone(&count)).await;
     let (store, mut running) = (sandbox.store_at(server, 10, sandbox.options()).await.unwrap(), Vec::new());
@@ -65,6 +66,7 @@ async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
         running.push(consumer.start_all(Arc::clone(&broker), subscriptions).await.unwrap());
     }
     let running = running.into_iter().reduce(Running::join).unwrap();
+    let relay = if has_relay { Some(Relay::new(store.outbox()).start(broker).await.unwrap()) } else { None };
     // Excludes the background tasks' startup checks.
     sleep(Duration::from_secs(2)).await;
     count.store(0, SeqCst);
@@ -72,15 +74,30 @@ async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
     let statements = count.load(SeqCst);
     assert_eq!(running.health().not_ready(), []);
     stop(running).await;
+    if let Some(relay) = relay {
+        relay.until(async {}).await.unwrap();
+    }
     sandbox.tear_down().await.unwrap();
     statements
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_subscriptions_share_their_statements() {
-    let (one, sources, consumers) =
-        tokio::join!(statements_per_minute(1, 1), statements_per_minute(1, 10), statements_per_minute(10, 1));
+    let (one, sources, consumers) = tokio::join!(
+        statements_per_minute(1, 1, false),
+        statements_per_minute(1, 10, false),
+        statements_per_minute(10, 1, false)
+    );
     let counts = format!("one subscription: {one}; ten sources: {sources}; ten consumers: {consumers}");
     println!("{counts}");
     assert!((60..=400).contains(&one) && sources <= 800 && consumers <= 800, "{counts}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_relay_adds_one_statement_for_each_poll() {
+    let (without, with) = tokio::join!(statements_per_minute(4, 1, false), statements_per_minute(4, 1, true));
+    let counts = format!("four consumers: {without}; with a relay: {with}");
+    println!("{counts}");
+    // Three lanes poll four times a second. The rest are heartbeats and maintenance.
+    assert!((without + 500..=without + 1000).contains(&with), "{counts}");
 }

@@ -98,6 +98,44 @@ async fn backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
 }
 
 #[tokio::test]
+async fn empty_poll_does_not_read_the_published_events() {
+    let append =
+        format!("INSERT INTO {{s}}.outbox_events (destination) SELECT '' FROM generate_series(1, {BACKLOG})");
+    let publish = "UPDATE {s}.outbox_events SET status = 'published', published_at = now()";
+    let analyse = "ANALYZE {s}.outbox_events";
+    for steps in [[analyse, &append, publish], [&append, analyse, publish], [&append, publish, analyse]] {
+        let sandbox = shared_sandbox().await;
+        let outbox = store(&sandbox, sandbox.options()).await.outbox();
+        sandbox.execute("ALTER TABLE {s}.outbox_events SET (autovacuum_enabled = off)").await.unwrap();
+        for step in steps {
+            sandbox.execute(step).await.unwrap();
+        }
+        let orders = Orders::default();
+        let mut wanted = ClaimRequest::new(1, &orders);
+        wanted.is_poll = true;
+        wanted.refused = Some(false);
+        let scans = "SELECT seq_tup_read FROM pg_stat_user_tables WHERE schemaname = $1 AND relname = 'outbox_events'";
+        for _ in 0..10 {
+            assert!(
+                outbox
+                    .claim(&Token::new("relay", 1), Duration::from_secs(60), &wanted)
+                    .await
+                    .unwrap()
+                    .is_empty()
+            );
+        }
+        sandbox.execute("INSERT INTO {s}.outbox_events (destination) VALUES ('')").await.unwrap();
+        relay_one(&outbox, 2).await;
+        rows_read(&sandbox, &outbox, BACKLOG + 3).await;
+        let mut observer = sandbox.server().connect().await.unwrap();
+        let scanned: i64 =
+            sqlx::query_scalar(scans).bind(sandbox.schema()).fetch_one(&mut observer).await.unwrap();
+        assert_eq!(scanned, BACKLOG, "only the test's own update scans the table: {steps:?}");
+        sandbox.tear_down().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() {
     const PUBLISHED: i64 = 1000;
     const QUEUES_READ: &str = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes \

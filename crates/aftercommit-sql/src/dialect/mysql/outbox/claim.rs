@@ -274,8 +274,14 @@ impl Candidate {
 impl WindowStore for MySqlOutbox {
     type Time = OffsetDateTime;
 
+    const WINDOW_HAS_LEASED: bool = true;
+
     fn scan_hint(&self) -> &ScanHint<Cursor<OffsetDateTime>> {
         &self.scan_hint
+    }
+
+    fn turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.turn
     }
 
     async fn claim_window(

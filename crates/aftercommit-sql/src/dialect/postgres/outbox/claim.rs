@@ -19,6 +19,10 @@ impl WindowStore for PgOutbox {
         &self.scan_hint
     }
 
+    fn turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.turn
+    }
+
     async fn claim_window(
         &self,
         token: &Token,

@@ -61,7 +61,7 @@ fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sq
     let claims = at("claims")?;
     let due = at("next_attempt_at")?;
     let position = at("position")?;
-    let read = |row: &PgRow| {
+    let read = |row: &PgRow| -> Result<_, sqlx::Error> {
         let mut message = Message::default();
         message.event_type = row.try_get(event_type)?;
         message.schema_version = row.try_get(schema_version)?;
@@ -80,7 +80,12 @@ fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sq
         event.claims = row.try_get::<i32, _>(claims)?.unsigned_abs();
         Ok(((row.try_get(due)?, row.try_get(position)?), event))
     };
-    rows.iter().map(read).collect()
+    // Collecting results would grow the vector step by step.
+    let mut events = Vec::with_capacity(rows.len());
+    for row in rows {
+        events.push(read(row)?);
+    }
+    Ok(events)
 }
 
 pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {

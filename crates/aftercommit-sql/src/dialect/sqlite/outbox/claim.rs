@@ -22,6 +22,10 @@ impl WindowStore for SqliteOutbox {
         &self.scan_hint
     }
 
+    fn turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.turn
+    }
+
     async fn claim_window(
         &self,
         token: &Token,
