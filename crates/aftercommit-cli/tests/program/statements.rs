@@ -94,7 +94,7 @@ mod postgres {
             let arguments =
                 ["--database", &database.url(), "--broker", "sqlqueue:queue.db", "--poll-every", "1h"];
             let mut relay = Service::start(&job.home, &[&["relay"][..], &arguments].concat());
-            relay.until_logged("relay started");
+            relay.until_logged("publishing events");
             job.rows(&format!("{sql}; NOTIFY aftercommit, 'outbox_events'"));
             consumer
                 .until("five messages", |_| job.rows("SELECT count(*)::text FROM inbox_messages") == ["5"]);
