@@ -1,7 +1,7 @@
 //! What a consumer and the code that its handler calls know about each other.
 //!
-//! The consumer sets it around each handler call, and an outbox store reads it when it appends events. Like a span, it does not
-//! reach a task that the handler spawns.
+//! The consumer sets a context around each handler call. An outbox store reads it when it appends events, and records the append. Like a
+//! span, the context does not reach a task that the handler spawns.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

@@ -19,7 +19,7 @@
 //! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |
 //! | [`history`] | the messages that a source keeps for new and rebuilt consumers |
 //! | [`facts`], [`target`] | what consumers and relays record for operators |
-//! | [`handling`] | the message being handled, as the outbox sees it |
+//! | [`handling`] | the message being handled, as the outbox sees it, and whether its handler has appended |
 //! | [`trace`] | spans for processing and publishing, and W3C trace context |
 //! | [`sqlite`] | the check of the linked SQLite version |
 //! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |

@@ -27,13 +27,13 @@ pub(crate) async fn prepare_claim(
     lock: &str,
     request: &ClaimRequest<'_>,
 ) -> Result<bool, StoreError> {
-    let checks_scheduled = scheduler.take_turn(request);
-    let due = if request.is_poll {
-        poll(db, request, checks_scheduled && scheduler.is_usable()).await?
-    } else {
-        UNKNOWN
+    let turn = scheduler.take_turn(request);
+    let reads_scheduled = turn.is_some() && scheduler.is_usable();
+    let due = if request.is_poll { poll(db, request, reads_scheduled).await? } else { UNKNOWN };
+    let has_moved = match turn.filter(|_| due.scheduled) {
+        Some(turn) => scheduler.move_due(turn, db, lock, request).await?,
+        None => false,
     };
-    let has_moved = checks_scheduled && due.scheduled && scheduler.move_due(db, lock, request).await?;
     Ok(due.events || has_moved)
 }
 

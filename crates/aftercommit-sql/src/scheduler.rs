@@ -26,30 +26,34 @@ const COLUMNS: &str = "aggregate_id, event_type, schema_version, trace_id, corre
 /// The limit on events per move, which bounds the statement's length.
 const MAX_EVENTS: usize = 5_000;
 
+/// The right to look for due events, with the time of the next check.
+pub(crate) type Turn<'a> = tokio::sync::MutexGuard<'a, Option<Instant>>;
+
 #[derive(Default)]
 pub(crate) struct Scheduler {
-    next_check: Mutex<Option<Instant>>,
+    next_check: tokio::sync::Mutex<Option<Instant>>,
     is_accessible: AtomicBool,
     /// Why the last move failed, unless the database was unavailable.
     failure: Mutex<Option<(Fault, String)>>,
 }
 
 impl Scheduler {
-    /// Returns whether this claim is to look for due events. If so, it postpones the next check, so that the other lanes skip theirs.
-    pub(crate) fn take_turn(&self, request: &ClaimRequest<'_>) -> bool {
+    /// Returns a turn if this claim is to look for due events. The other lanes skip their checks meanwhile, so a locked table stops
+    /// only one of them.
+    pub(crate) fn take_turn(&self, request: &ClaimRequest<'_>) -> Option<Turn<'_>> {
         let wants_new_events = match request.refused {
             // A due event has never been refused.
             Some(wants_refused) => !wants_refused,
             // A claim for both kinds at listed destinations is for stalled ones.
             None => !request.destinations.is_only(),
         };
-        let mut next_check = self.next_check();
-        let now = Instant::now();
-        let has_turn = wants_new_events && next_check.is_none_or(|at| at <= now);
-        if has_turn {
-            *next_check = Some(now + CHECK_INTERVAL);
+        if !wants_new_events {
+            return None;
         }
-        has_turn
+        let now = Instant::now();
+        let mut turn = self.next_check.try_lock().ok().filter(|next| next.is_none_or(|at| at <= now))?;
+        *turn = Some(now + CHECK_INTERVAL);
+        Some(turn)
     }
 
     /// Whether the table could be used the last time.
@@ -62,13 +66,14 @@ impl Scheduler {
     /// `lock` is a condition that holds in only one transaction at a time. Concurrent moves could reorder an aggregate's events.
     pub(crate) async fn move_due(
         &self,
+        mut turn: Turn<'_>,
         db: &dyn Database,
         lock: &str,
         request: &ClaimRequest<'_>,
     ) -> Result<bool, StoreError> {
         match self.try_move(db, lock, request).await {
             Ok(true) => {
-                *self.next_check() = None;
+                *turn = None;
                 Ok(true)
             }
             // The other events must still be published while this table is missing, inaccessible or locked.
@@ -78,7 +83,7 @@ impl Scheduler {
                 if previous.is_none() {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
                 }
-                *self.next_check() = Some(Instant::now() + RECHECK_INTERVAL);
+                *turn = Some(Instant::now() + RECHECK_INTERVAL);
                 Ok(false)
             }
             result => result,
@@ -151,10 +156,6 @@ impl Scheduler {
 
     fn failure(&self) -> MutexGuard<'_, Option<(Fault, String)>> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn next_check(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.next_check.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

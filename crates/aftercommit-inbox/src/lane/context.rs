@@ -25,6 +25,7 @@ use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
 use crate::job::{Job, is_retry_copy, unrecorded};
+use crate::lane::shared_completion::SharedCompletions;
 use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
@@ -57,7 +58,7 @@ pub(crate) struct Context {
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
-    pub(crate) shared_completions: super::shared_completion::SharedCompletions,
+    pub(crate) shared_completions: SharedCompletions,
     pub(crate) calls: Calls,
     /// Set by the first early event, because only the handler has the sequence store.
     pub(crate) last_applied: OnceLock<LastApplied>,

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use aftercommit_conformance::faults::{Fault, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, Message, Subscription};
 use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Consumer, Handled, Lease, LeaseHandler, LeaseRouter, Outcome, Running, lease_fn};
+use aftercommit_inbox::{
+    Consumer, Handled, Lease, LeaseHandler, LeaseRouter, Outcome, Running, Session as _, lease_fn,
+};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::sync::Semaphore;
 
@@ -149,8 +151,6 @@ async fn failed_or_unanswered_commit_repeats_no_call<S: Store>(database: &Databa
 }
 
 async fn leases_are_completed_together_only_if_all_are_held<S: Store>(database: &Database<S>) {
-    use aftercommit_inbox::Session as _;
-
     let [first, former, holder] = ["'); -- {leases} $1", "b", "b"].map(key);
     database.acquire(&former).await;
     database.pass(HOUR).await;

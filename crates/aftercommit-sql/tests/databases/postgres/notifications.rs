@@ -68,6 +68,28 @@ async fn empty_poll_is_one_statement() {
 }
 
 #[tokio::test]
+async fn locked_table_of_scheduled_events_stops_only_one_lane() {
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options().lock_timeout(HOUR).unwrap()).await;
+    let broker = broker().await;
+    let relay = Relay::new(store.outbox()).start(Arc::new(broker.connect())).await.unwrap();
+    let mut migration = sandbox.observe().await.unwrap();
+    let lock = format!("BEGIN; LOCK {}", store.qualified("outbox_scheduled").await);
+    sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(&mut migration).await.unwrap();
+    // Until both lanes would have looked for scheduled events.
+    let end = Instant::now() + Duration::from_secs(1);
+    let mut events = 0;
+    while Instant::now() < end {
+        events += 1;
+        store.append(&[event(&events.to_string())]).await;
+        within(Duration::from_secs(20), "the other lane", expect_published(&broker, events)).await;
+    }
+    drop(migration);
+    relay.until(async {}).await.unwrap();
+    sandbox.tear_down().await.unwrap();
+}
+
+#[tokio::test]
 async fn other_processes_wake_a_relay_also_after_its_listener_was_disconnected() {
     let sandbox = shared_sandbox().await;
     let producer = store(&sandbox, sandbox.options()).await;
