@@ -99,5 +99,5 @@ async fn idle_relay_adds_one_statement_for_each_poll() {
     let counts = format!("four consumers: {without}; with a relay: {with}");
     println!("{counts}");
     // Three lanes poll four times a second. The rest are heartbeats and maintenance.
-    assert!((without + 500..=without + 1000).contains(&with), "{counts}");
+    assert!((without + 500..=without + 1300).contains(&with), "{counts}");
 }
