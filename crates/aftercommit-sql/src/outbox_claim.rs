@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_outbox::{ClaimRequest, Claimed, Token};
 use async_trait::async_trait;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
 pub(crate) use crate::scan_hint::ScanHint;
@@ -72,7 +72,7 @@ pub(crate) trait WindowStore: Sync {
 
     fn scan_hint(&self) -> &ScanHint<Cursor<Self::Time>>;
 
-    /// Held during a claim of new events. Concurrent ones would read the same window, and all but one would find it locked.
+    /// Held during the first window of a claim of new events. Concurrent ones would read the same window, and all but one would find it locked.
     fn turn(&self) -> &Mutex<()>;
 
     async fn claim_window(
@@ -91,12 +91,12 @@ pub(crate) async fn claim<S: WindowStore>(
     lease: Duration,
     wanted: &ClaimRequest<'_>,
 ) -> Result<Vec<Claimed>, StoreError> {
-    let _turn = match wanted.refused {
+    let turn = match wanted.refused {
         Some(false) => timeout(MAX_TURN_WAIT, store.turn().lock()).await.ok(),
         _ => None,
     };
     let mut claim =
-        Claim { store, token, lease, wanted: *wanted, started: Instant::now(), events: Vec::new() };
+        Claim { store, token, lease, wanted: *wanted, turn, started: Instant::now(), events: Vec::new() };
     if let Err(error) = claim.search().await {
         if claim.events.is_empty() {
             return Err(error);
@@ -114,6 +114,7 @@ struct Claim<'a, S: WindowStore> {
     lease: Duration,
     /// Its limits are what remains.
     wanted: ClaimRequest<'a>,
+    turn: Option<MutexGuard<'a, ()>>,
     started: Instant,
     events: Vec<(Cursor<S::Time>, Claimed)>,
 }
@@ -167,6 +168,8 @@ impl<S: WindowStore> Claim<'_, S> {
         loop {
             let Found { events, end } =
                 self.store.claim_window(self.token, self.lease, &self.wanted, &window).await?;
+            // A search past blocked events can take long, and must not delay the lane that publishes their heads.
+            self.turn = None;
             let last = events.iter().map(|(cursor, _)| cursor).max().cloned();
             self.add(events);
             let is_out_of_bytes = self.wanted.bytes == 0 && !self.events.is_empty();
