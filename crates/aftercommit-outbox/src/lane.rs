@@ -22,7 +22,7 @@ use crate::lane::failed::OnFailed;
 use crate::lane::kind::LaneKind;
 use crate::lane::lease::Lease;
 use crate::lane::scan::ScanWindow;
-use crate::lane::traffic::Traffic;
+use crate::lane::traffic::{Traffic, rest_after};
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
 use crate::sender::Sender;
@@ -93,17 +93,24 @@ impl Lane {
     /// Waits for the next poll or a wake-up, after an empty claim that `took` this long. A wake-up during that claim is kept.
     async fn wait_for_work(&mut self, took: Duration) {
         let Settings { poll_every, follows_traffic, check_every, max_delay, .. } = *self.settings;
+        let rest = rest_after(took).filter(|_| self.kind == LaneKind::Fresh);
         let interval = match self.kind {
             LaneKind::Retry if self.last_active.elapsed() > max_delay => check_every,
             LaneKind::Retry => {
                 (self.scan.exhaustive_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
             }
-            LaneKind::Fresh if follows_traffic => {
-                self.traffic.interval(took).map_or(poll_every, |quick| quick.min(poll_every))
-            }
+            LaneKind::Fresh if follows_traffic => self
+                .traffic
+                .interval()
+                .map_or(poll_every, |quick| quick.max(rest.unwrap_or_default()).min(poll_every)),
             LaneKind::Fresh | LaneKind::All => poll_every,
         };
-        let woken = tokio::time::timeout(interval, self.wake.notified());
+        let woken = tokio::time::timeout(interval, async {
+            if let Some(rest) = rest {
+                tokio::time::sleep(rest).await;
+            }
+            self.wake.notified().await;
+        });
         if matches!(self.store.stop.run_until_cancelled(woken).await, Some(Ok(()))) {
             self.last_active = Instant::now();
         }

@@ -14,8 +14,11 @@ const MIN_INTERVAL: Duration = Duration::from_millis(5);
 /// The interval is one part in this many of the time since the last event.
 const IDLE_RATIO: u32 = 10;
 
-/// The interval is at least this many times the duration of a poll, which blocked events or an old snapshot can make long.
-const COST_RATIO: u32 = 2;
+/// A lane rests for this many times the duration of a slow poll.
+const REST_RATIO: u32 = 2;
+
+/// The longest rest, and the default interval of an idle relay.
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One lane's view. The lanes of a relay have clones.
 #[derive(Clone, Default)]
@@ -36,13 +39,19 @@ impl Traffic {
         *self.latest() = self.own;
     }
 
-    /// Returns the wait after an empty poll that `took` this long. `None` if this lane need not poll quickly.
-    pub(crate) fn interval(&self, took: Duration) -> Option<Duration> {
+    /// Returns the time until the next poll, or `None` if this lane need not poll quickly.
+    pub(crate) fn interval(&self) -> Option<Duration> {
         let idle_for = self.own.filter(|_| self.own == *self.latest())?.elapsed();
-        Some((idle_for / IDLE_RATIO).max(MIN_INTERVAL).max(took * COST_RATIO))
+        Some((idle_for / IDLE_RATIO).max(MIN_INTERVAL))
     }
 
     fn latest(&self) -> MutexGuard<'_, Option<Instant>> {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns how long a lane neither polls nor takes a wake-up, after an empty poll that `took` this long. Blocked events or an old
+/// snapshot make polls slow, and frequent wake-ups would then keep the database busy.
+pub(crate) fn rest_after(took: Duration) -> Option<Duration> {
+    (took > MIN_INTERVAL).then(|| (took * REST_RATIO).min(IDLE_INTERVAL))
 }

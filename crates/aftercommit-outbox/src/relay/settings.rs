@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 use aftercommit_core::target::DestinationLimit;
 
+use crate::lane::traffic::IDLE_INTERVAL;
 use crate::order::Orders;
 use crate::sender::unroutable::AllowedUnroutable;
 
@@ -41,7 +42,7 @@ impl Default for Settings {
             attempts: 20,
             first_delay: Duration::from_secs(1),
             max_delay: Duration::from_secs(300),
-            poll_every: Duration::from_millis(250),
+            poll_every: IDLE_INTERVAL,
             follows_traffic: true,
             check_every: Duration::from_secs(15),
             retention: Some(Duration::from_secs(7 * 24 * 3600)),

@@ -186,11 +186,19 @@ fn slow_polls_take_at_most_a_third_of_a_connection() {
     in_virtual_time(async {
         let outbox = Outbox::default();
         outbox.0.lock().unwrap().claim_time = 50 * MILLI;
-        let _relay = outbox.start(|relay| relay.lanes(1)).await;
+        let relay = outbox.start(|relay| relay.lanes(1)).await;
         outbox.add(0);
         outbox.latency().await;
         let polls = outbox.polls_per_second().await;
         assert!((5..=7).contains(&polls), "{polls}");
+        let keep_waking = async {
+            for _ in 0..1000 {
+                relay.wake();
+                sleep(MILLI).await;
+            }
+        };
+        let (polls, ()) = tokio::join!(outbox.polls_per_second(), keep_waking);
+        assert!((6..=7).contains(&polls), "{polls} with wake-ups");
     });
 }
 
@@ -204,7 +212,8 @@ fn wake_up_during_a_claim_is_not_lost() {
         assert_eq!(outbox.0.lock().unwrap().claims.len(), 2, "both lanes have their snapshots");
         outbox.add(0);
         relay.wake();
-        assert_eq!(outbox.latency().await, SECOND * 3 / 2);
+        // The remainder of that claim, the pause after it, and the next claim.
+        assert_eq!(outbox.latency().await, SECOND / 2 + 250 * MILLI + SECOND);
     });
 }
 
