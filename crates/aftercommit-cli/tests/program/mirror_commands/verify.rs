@@ -10,7 +10,7 @@ use super::mirror;
 use crate::database::Database;
 use crate::job::Job;
 use crate::run::assert_prints;
-use crate::service::{Service, query};
+use crate::service::{Service, query, until};
 
 /// Each difference as text, such as `different 3 price`.
 fn differences(job: &Job, original: &str) -> Vec<String> {
@@ -292,25 +292,73 @@ fn event(lsn: usize, id: usize, database: &str) -> String {
     format!("{}\t{}", json!({"id": id}), json!({"op": "c", "after": {"id": id, "n": lsn}, "source": source}))
 }
 
-/// The backlog takes several times the wait, and one row changes in both tables without ever being equal.
-#[test]
-fn lag_is_no_difference() {
-    const EVENTS: usize = 60;
-    let original = Database::new();
-    let table = "(id int PRIMARY KEY, n int)";
+const EVENTS: usize = 60;
+const ORDERS: &str = "(id int PRIMARY KEY, n int)";
+
+/// Starts a mirror that needs ten seconds for its backlog of changes to one row.
+fn lagging_mirror(original: &Database, copy: &Database) -> (Job, Service) {
     query(
         &original.url(),
-        &format!("CREATE TABLE orders {table}; INSERT INTO orders VALUES (0, 0), (1, {EVENTS})"),
+        &format!("CREATE TABLE orders {ORDERS}; INSERT INTO orders VALUES (0, 0), (1, {EVENTS})"),
     );
-    let copy = Database::new();
     let job = migrated(
         Some(copy.url()),
-        &format!("CREATE TABLE t {table}; INSERT INTO t VALUES (0, -1)"),
+        &format!("CREATE TABLE t {ORDERS}; INSERT INTO t VALUES (0, 0)"),
         "rate_limit = 6\nmax_batch = 1",
     );
     job.publish((1..=EVENTS).map(|lsn| event(lsn, 1, original.name())), &[]);
-    let mut consumer: Service = job.start(&[]);
+    let mut consumer = job.start(&[]);
     consumer.until("the first event", |_| job.rows("SELECT 'x' FROM t").len() == 2);
+    (job, consumer)
+}
+
+#[test]
+fn lag_is_no_difference_after_a_failed_lookup_of_the_progress() {
+    let original = Database::new();
+    let copy = Database::new();
+    let (job, _consumer) = lagging_mirror(&original, &copy);
+    let role = copy.name();
+    job.rows(&format!(
+        "CREATE ROLE {role} LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}; REVOKE ALL ON inbox_mirror FROM {role}"
+    ));
+    let as_role = copy.url().replace("//aftercommit@", &format!("//{role}@"));
+    let until_locked = |is_granted: bool| {
+        let locks = format!(
+            "SELECT 'x' FROM pg_locks JOIN pg_database d ON d.oid = database \
+             WHERE datname = current_database() AND relation = 'orders'::regclass AND granted = {is_granted}"
+        );
+        until("a lock on the original", || !query(&original.url(), &locks).is_empty());
+    };
+    // The scan follows the first lookup, and waits for this lock.
+    let hold = "BEGIN; LOCK orders; SET statement_timeout = '3min'; \
+        DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM resumed) LOOP PERFORM pg_sleep(0.02); END LOOP; END $$; COMMIT";
+    query(&original.url(), "CREATE TABLE resumed ()");
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| query(&original.url(), hold));
+        until_locked(true);
+        scope.spawn(|| {
+            until_locked(false);
+            job.rows(&format!("GRANT ALL ON inbox_mirror TO {role}"));
+            query(&original.url(), "INSERT INTO resumed DEFAULT VALUES");
+        });
+        mirror(
+            &job,
+            "verify",
+            &original.url(),
+            &["--database", &as_role, "--table", "orders", "--wait", "4s"],
+        )
+    });
+    job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
+    assert_prints(&output.expect(0), &["t equals public.orders"]);
+}
+
+/// The backlog takes several times the wait, and one row changes in both tables without ever being equal.
+#[test]
+fn lag_is_no_difference() {
+    let original = Database::new();
+    let copy = Database::new();
+    let (job, _consumer) = lagging_mirror(&original, &copy);
+    job.rows("UPDATE t SET n = -1 WHERE id = 0");
     let is_done = AtomicBool::new(false);
     let output = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -325,6 +373,6 @@ fn lag_is_no_difference() {
     });
     assert_prints(&output.expect(0), &["t equals public.orders", "and so was not compared: 1"]);
     assert_eq!(job.rows("SELECT n::text FROM t WHERE id = 1"), [EVENTS.to_string()]);
-    job.rows(&format!("CREATE TABLE orders {table}"));
+    job.rows(&format!("CREATE TABLE orders {ORDERS}"));
     assert_prints(&mirror(&job, "verify", &copy.url(), &[]).expect(2), &["are from the database"]);
 }
