@@ -41,6 +41,7 @@ pub mod delivery;
 pub mod envelope;
 #[doc(hidden)]
 pub mod environment;
+mod erase;
 mod event_type;
 pub mod facts;
 pub mod failure;

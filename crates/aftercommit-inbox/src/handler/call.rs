@@ -4,12 +4,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, trace};
+use aftercommit_core::{Failure, Message, erased_trait, trace};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
 
-use crate::erase::{Erased, erased_trait, with_downcast};
+use crate::erase::{Erased, with_downcast};
 use crate::handler::{BatchHandler, Handled, Handler};
 use crate::panic::panic_text;
 use crate::store::{Fault, InboxStore, StoreError};

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::handling::{Handling, detect_append};
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{Failure, Message, erased_trait};
 use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
 use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
-use crate::erase::{Erased, erased_trait, with_downcast};
+use crate::erase::{Erased, with_downcast};
 use crate::handler::call::{AnyHandler, HandlerCall, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;

@@ -5,13 +5,13 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Instant;
 
-use aftercommit_core::{BoxFuture, ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_core::{BoxFuture, ConsumerName, Fault, MessageId, StoreError, erased_trait};
 use futures_util::TryFutureExt as _;
 use time::OffsetDateTime;
 
 use super::{Counters, Failures, InboxStore, NextClaim, Session, SharedState};
 use crate::control::ConsumerControl;
-use crate::erase::{Erased, erased_trait};
+use crate::erase::Erased;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
 use crate::retention::ProgressStore;
 

@@ -4,54 +4,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::facts::RelayHeartbeat;
-use aftercommit_core::{BoxFuture, StoreError};
+use aftercommit_core::{BoxFuture, StoreError, erased_trait};
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
 use crate::relay::running::WakeHandle;
 use crate::routes::RouteStore;
 
-/// Forwards the store's own futures, which are already boxed.
-macro_rules! erase {
-    ($(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)+) => {
-        pub(crate) trait AnyOutbox: Send + Sync {
-            fn product(&self) -> &'static str;
+type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
-            fn route_store(&self) -> Option<Arc<dyn RouteStore>>;
-
-            fn forward_wake_ups(&self, relay: WakeHandle) -> BoxFuture<'_, ()>;
-
-            $(fn $name<'a>(&'a self $(, $argument: $type)*) -> BoxFuture<'a, Result<$output, StoreError>>;)+
-        }
-
-        impl<S: OutboxStore> AnyOutbox for S {
-            fn product(&self) -> &'static str {
-                OutboxStore::product(self)
-            }
-
-            fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
-                OutboxStore::route_store(self)
-            }
-
-            fn forward_wake_ups(&self, relay: WakeHandle) -> BoxFuture<'_, ()> {
-                OutboxStore::forward_wake_ups(self, relay)
-            }
-
-            $(fn $name<'a>(&'a self $(, $argument: $type)*) -> BoxFuture<'a, Result<$output, StoreError>> {
-                OutboxStore::$name(self $(, $argument)*)
-            })+
-        }
-    };
-}
-
-erase! {
-    fn check() -> ();
-    fn claim(token: &'a Token, lease: Duration, wanted: &'a ClaimRequest<'a>) -> Vec<Claimed>;
-    fn renew(token: &'a Token, ids: &'a [&'a str], lease: Duration) -> usize;
-    fn complete(token: &'a Token, ids: &'a [&'a str]) -> usize;
-    fn put_back(token: &'a Token, events: &'a [Unsent]) -> usize;
-    fn prune(age: Duration, max: usize) -> usize;
-    fn backlog() -> Backlog;
-    fn check_scheduled() -> ();
-    fn record_heartbeat(heartbeat: &'a RelayHeartbeat) -> ();
-    fn running_relays() -> Vec<RelayHeartbeat>;
+erased_trait! {
+    /// An [`OutboxStore`] without its type.
+    trait AnyOutbox: Send + Sync;
+    impl<S: OutboxStore> for S {}
+    forward to OutboxStore {
+        fn product(self: &Self) -> &'static str;
+        fn route_store(self: &Self) -> Option<Arc<dyn RouteStore>>;
+        fn forward_wake_ups(self: &Self, relay: WakeHandle) -> BoxFuture<'_, ()>;
+        fn check(self: &Self) -> Call<'_, ()>;
+        fn claim<'a>(self: &'a Self, token: &'a Token, lease: Duration, wanted: &'a ClaimRequest<'a>)
+            -> Call<'a, Vec<Claimed>>;
+        fn renew<'a>(self: &'a Self, token: &'a Token, ids: &'a [&'a str], lease: Duration) -> Call<'a, usize>;
+        fn complete<'a>(self: &'a Self, token: &'a Token, ids: &'a [&'a str]) -> Call<'a, usize>;
+        fn put_back<'a>(self: &'a Self, token: &'a Token, events: &'a [Unsent]) -> Call<'a, usize>;
+        fn prune(self: &Self, age: Duration, max: usize) -> Call<'_, usize>;
+        fn backlog(self: &Self) -> Call<'_, Backlog>;
+        fn check_scheduled(self: &Self) -> Call<'_, ()>;
+        fn record_heartbeat<'a>(self: &'a Self, heartbeat: &'a RelayHeartbeat) -> Call<'a, ()>;
+        fn running_relays(self: &Self) -> Call<'_, Vec<RelayHeartbeat>>;
+    }
 }
