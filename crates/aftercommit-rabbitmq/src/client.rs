@@ -24,7 +24,8 @@ use wire::Captured;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection that is aborted on drop. lapin alone would keep its thread and socket while the peer is unresponsive.
-pub(crate) struct Client {
+#[non_exhaustive]
+pub struct Client {
     host: Host,
     connection: Connection,
     captured: Arc<Captured>,
@@ -119,7 +120,9 @@ impl Client {
         &self.host
     }
 
-    pub(crate) const fn connection(&self) -> &Connection {
+    /// Public for the crash lab, and exempt from semver.
+    #[must_use]
+    pub const fn connection(&self) -> &Connection {
         &self.connection
     }
 
@@ -155,9 +158,9 @@ impl Client {
     }
 }
 
-impl AsRef<Connection> for Client {
-    fn as_ref(&self) -> &Connection {
-        &self.connection
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").field("host", &self.host).finish_non_exhaustive()
     }
 }
 
@@ -171,13 +174,10 @@ impl AsRef<Connection> for Client {
 ///
 /// Cancel safe: the connection attempt is aborted.
 #[doc(hidden)]
-pub async fn open_for_lab(
-    config: &Config,
-) -> Result<lapin::Result<Box<dyn AsRef<Connection> + Send + Sync>>, BrokerError> {
+pub async fn open_for_lab(config: &Config) -> Result<lapin::Result<Client>, BrokerError> {
     let tls = tls_connector(config).await?.map(Arc::new);
     let hosts = config.hosts.in_order();
-    let opened = Client::open_at(config, &hosts[0], tls, "lab").await.map_err(|_| timed_out(config))?;
-    Ok(opened.map(|client| Box::new(client) as _))
+    Client::open_at(config, &hosts[0], tls, "lab").await.map_err(|_| timed_out(config))
 }
 
 async fn close(channel: &Channel) {

@@ -25,5 +25,5 @@ mod topology;
 
 pub use broker::{RabbitMq, connect};
 #[doc(hidden)]
-pub use client::open_for_lab;
+pub use client::{Client as LabClient, open_for_lab};
 pub use config::{Config, QueueType, Sasl};

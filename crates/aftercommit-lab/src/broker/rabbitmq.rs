@@ -6,7 +6,7 @@ mod server;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit::rabbitmq::open_for_lab;
+use aftercommit::rabbitmq::{LabClient, open_for_lab};
 use async_trait::async_trait;
 use lapin::ErrorKind;
 use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};
@@ -23,11 +23,9 @@ use crate::resource::{Resource, word};
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-type Connection = Box<dyn AsRef<lapin::Connection> + Send + Sync>;
-
 pub(super) struct Rabbit {
     server: Server,
-    connection: Connection,
+    client: LabClient,
     queue: String,
     is_removed: Removed,
 }
@@ -43,12 +41,12 @@ struct Removed {
 impl Rabbit {
     pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
         let server = Server::of_url(&ctx.broker)?;
-        let connection = connect(&server).await?;
-        Ok(Self { server, connection, queue: ctx.queue(), is_removed: Removed::default() })
+        let client = connect(&server).await?;
+        Ok(Self { server, client, queue: ctx.queue(), is_removed: Removed::default() })
     }
 
-    fn connection(&self) -> &lapin::Connection {
-        (*self.connection).as_ref()
+    const fn connection(&self) -> &lapin::Connection {
+        self.client.connection()
     }
 
     fn dead_letters(&self) -> String {
@@ -69,7 +67,7 @@ impl Rabbit {
     }
 }
 
-async fn connect(server: &Server) -> Result<Connection, LabError> {
+async fn connect(server: &Server) -> Result<LabClient, LabError> {
     let address = server.address();
     let Ok(connected) = timeout(TIMEOUT, open_for_lab(&server.config)).await else {
         return Err(LabError::doing(format!("RabbitMQ at {address} did not respond within {TIMEOUT:?}"))(
@@ -122,8 +120,8 @@ impl BrokerAdmin for Rabbit {
             return with_timeout(&what, self.remove_with(self.connection())).await;
         }
         // The connection was lost, but the server may be available again.
-        let connection = connect(&self.server).await?;
-        with_timeout(&what, self.remove_with((*connection).as_ref())).await
+        let client = connect(&self.server).await?;
+        with_timeout(&what, self.remove_with(client.connection())).await
     }
 
     fn resources(&self) -> Vec<Resource> {
