@@ -1,11 +1,9 @@
 //! Formats text tables and their cells.
 
 use aftercommit::core::dead_letter::{MAX_ERROR, readable};
+pub(crate) use aftercommit_diagnostics::command::MAX_CELL;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-/// Maximum length of free text in a cell, in bytes.
-pub(crate) const MAX_CELL: usize = 100;
 
 /// Returns the header and the rows as aligned lines.
 pub(crate) fn aligned<const N: usize>(

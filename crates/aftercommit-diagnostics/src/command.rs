@@ -11,6 +11,12 @@ use crate::{Advice, UrlError, describe};
 /// The log target of messages to the operator. The program prints them whatever the log's filter is.
 pub const STATUS: &str = "aftercommit::status";
 
+/// The maximum length of free text in a table cell, a preview or a report, in bytes.
+pub const MAX_CELL: usize = 100;
+
+/// What failed if a dry run cannot use the database.
+pub const DRY_RUN_FAILED: &str = "failed to try the samples";
+
 /// Warns the operator.
 pub fn warn(text: impl Display) {
     tracing::warn!(target: STATUS, "{text}");

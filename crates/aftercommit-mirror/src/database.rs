@@ -101,13 +101,11 @@ pub(crate) type Samples<'a> = &'a mut (dyn Iterator<Item = Result<Message, Comma
 pub(crate) type Steps<'a> = &'a mut (dyn FnMut(Step) + Send);
 
 #[async_trait]
-pub(crate) trait AnyStore: Reader {
+trait AnyStore: Reader {
     async fn check(&self, mirror: &Mirror) -> Result<Table, CommandError>;
 
-    /// `None` before the mirror's first start, or for a role that may not use its records.
     async fn scope(&self, subscription: &Subscription) -> Option<Scope>;
 
-    /// The records with this prefix; none if they cannot be read.
     async fn records(&self, scope: &Scope, prefix: &str) -> Vec<Record>;
 
     async fn dry_run(
@@ -150,7 +148,7 @@ impl<S: MirrorStore + Reader> AnyStore for S {
 ///
 /// The methods are cancel safe, because they commit nothing.
 #[derive(Clone)]
-pub struct Database(pub(crate) Arc<dyn AnyStore>);
+pub struct Database(Arc<dyn AnyStore>);
 
 impl Database {
     /// Checks the copy, and warns of what could make it differ from its original.
@@ -177,6 +175,16 @@ impl Database {
         steps: Steps<'_>,
     ) -> Result<(), CommandError> {
         self.0.dry_run(mirror, decoder, samples, steps).await
+    }
+
+    /// `None` before the mirror's first start, or for a role that may not use its records.
+    pub(crate) async fn scope(&self, subscription: &Subscription) -> Option<Scope> {
+        self.0.scope(subscription).await
+    }
+
+    /// The records with this prefix; none if they cannot be read.
+    pub(crate) async fn records(&self, scope: &Scope, prefix: &str) -> Vec<Record> {
+        self.0.records(scope, prefix).await
     }
 
     pub(crate) fn reader(&self) -> Arc<dyn Reader> {

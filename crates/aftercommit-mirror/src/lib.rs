@@ -80,9 +80,6 @@ pub(crate) trait MirrorStore: target::Target + records::Records {}
 #[cfg(feature = "_database")]
 impl<S: target::Target + records::Records> MirrorStore for S {}
 
-/// How much of a value a preview or report shows, in bytes.
-const MAX_SHOWN: usize = 100;
-
 /// The default of Debezium's `unavailable.value.placeholder`.
 pub(crate) const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 

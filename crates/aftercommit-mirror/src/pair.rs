@@ -77,9 +77,9 @@ impl<'a> Pair<'a> {
             )
         };
         let copy = databases.copy.reader().locate(&mirror.table).await.map_err(failed("the copy"))?;
-        let scope = databases.copy.0.scope(subscription).await;
+        let scope = databases.copy.scope(subscription).await;
         let source = match &scope {
-            Some(scope) => databases.copy.0.records(scope, SOURCE).await,
+            Some(scope) => databases.copy.records(scope, SOURCE).await,
             None => Vec::new(),
         };
         let recorded = source.iter().find_map(|it| parse::<Source>(it).ok()?).unwrap_or_default().original;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use aftercommit::core::dead_letter::readable;
+use aftercommit_diagnostics::command::MAX_CELL;
 use aftercommit_mapping::{MAX_QUOTED, Value};
 use smol_str::SmolStr;
 
@@ -14,7 +15,6 @@ use super::error::MirrorError;
 use super::event::{Event, Field, Operation, ROUTING_FIELD};
 use super::state::{KEY_CHANGE, digest};
 use super::table::{Column, Table, quote};
-use crate::MAX_SHOWN;
 
 /// What an event does to the table.
 pub(super) enum Action {
@@ -40,11 +40,11 @@ impl Action {
             lines.push(format!(
                 "{} ({})",
                 if *deletes { "delete" } else { "write" },
-                readable(&key.join(", "), MAX_SHOWN)
+                readable(&key.join(", "), MAX_CELL)
             ));
             lines.extend(row.iter().flat_map(|row| &row.cells).map(|(column, cell)| match cell {
                 Cell::Value(value) => {
-                    format!("{column} = {}", readable(&Value::Text(value.clone()).to_string(), MAX_SHOWN))
+                    format!("{column} = {}", readable(&Value::Text(value.clone()).to_string(), MAX_CELL))
                 }
                 Cell::Unchanged => format!("{column} is unchanged"),
             }));

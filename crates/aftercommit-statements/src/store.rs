@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit::core::{ConsumerName, StoreError};
 use aftercommit::inbox::{InboxStore, Session as _};
 use aftercommit::{Consumer, FailureClass};
-use aftercommit_diagnostics::command::CommandError;
+use aftercommit_diagnostics::command::{CommandError, DRY_RUN_FAILED};
 use aftercommit_diagnostics::describe;
 use aftercommit_mapping::Value;
 use async_trait::async_trait;
@@ -158,5 +158,5 @@ impl<S: Dialect> DryRun for Transaction<S> {
 }
 
 fn dry_run_failed(error: StoreError) -> CommandError {
-    CommandError::context("failed to try the samples")(error)
+    CommandError::context(DRY_RUN_FAILED)(error)
 }

@@ -233,10 +233,10 @@ impl<'a> Recheck<'a> {
 
     async fn partitions(&mut self) -> BTreeMap<String, Progress> {
         if self.scope.is_none() {
-            self.scope = self.copy.0.scope(self.subscription).await;
+            self.scope = self.copy.scope(self.subscription).await;
         }
         let Some(scope) = &self.scope else { return BTreeMap::new() };
-        let records = self.copy.0.records(scope, PARTITION).await;
+        let records = self.copy.records(scope, PARTITION).await;
         records.iter().filter_map(|it| Some((it.0.clone(), parse::<Partition>(it).ok()??.progress))).collect()
     }
 

@@ -2,11 +2,10 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit::core::inert;
-use aftercommit_diagnostics::command::CommandError;
+use aftercommit_diagnostics::command::{CommandError, MAX_CELL};
 use serde_json::{Value, json};
 
 use super::{COPY, ORIGINAL};
-use crate::MAX_SHOWN;
 use crate::inspect::setup::signal_table;
 use crate::pair::Pair;
 
@@ -143,7 +142,7 @@ impl Outcome {
     pub fn to_text(&self) -> String {
         let mut lines = vec![inert(self.summary()).to_string()];
         for (key, difference) in &self.listed {
-            let parts = key.iter().map(|(name, value)| format!("{name} = {}", readable(value, MAX_SHOWN)));
+            let parts = key.iter().map(|(name, value)| format!("{name} = {}", readable(value, MAX_CELL)));
             let key = Vec::from_iter(parts).join(", ");
             lines.push(match difference {
                 Difference::Missing => format!("  missing: {key}"),
