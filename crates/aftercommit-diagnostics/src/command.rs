@@ -14,8 +14,10 @@ pub const STATUS: &str = "aftercommit::status";
 /// The maximum length of free text in a table cell, a preview or a report, in bytes.
 pub const MAX_CELL: usize = 100;
 
-/// What failed if a dry run cannot use the database.
-pub const DRY_RUN_FAILED: &str = "failed to try the samples";
+/// For `map_err`: the error of a dry run that cannot use the database.
+pub fn dry_run_failed(error: impl Error + 'static) -> CommandError {
+    CommandError::context("failed to try the samples")(error)
+}
 
 /// Warns the operator.
 pub fn warn(text: impl Display) {

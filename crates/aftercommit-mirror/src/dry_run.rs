@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit::core::StoreError;
 use aftercommit::inbox::Session as _;
-use aftercommit_diagnostics::command::{CommandError, DRY_RUN_FAILED};
+use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_mapping::Decoder;
 
 use crate::check::check;
@@ -33,11 +32,10 @@ pub(crate) async fn run<S: MirrorStore>(
     report: Steps<'_>,
 ) -> Result<(), CommandError> {
     check(store, mirror).await?;
-    let failed = |error: StoreError| CommandError::context(DRY_RUN_FAILED)(error);
-    let mut session = store.open().await.map_err(failed)?;
-    session.begin().await.map_err(failed)?;
+    let mut session = store.open().await.map_err(dry_run_failed)?;
+    session.begin().await.map_err(dry_run_failed)?;
     let writer = Writer::begin(store, session.connection(), mirror, State::new(None)).await;
-    let mut writer = writer.map_err(CommandError::context(DRY_RUN_FAILED))?;
+    let mut writer = writer.map_err(dry_run_failed)?;
     let parser = Parser::new(decoder);
     for (index, message) in samples.enumerate() {
         let message = message?;
@@ -47,15 +45,15 @@ pub(crate) async fn run<S: MirrorStore>(
             async { writer.apply(&[Received::new(event?, String::new(), message.key.as_deref())]).await };
         match applied.await {
             Ok(_) => {}
-            Err(MirrorError::Database(error)) => return Err(CommandError::context(DRY_RUN_FAILED)(error)),
+            Err(MirrorError::Database(error)) => return Err(dry_run_failed(error)),
             Err(MirrorError::Invalid(reason)) => report(Step::Failed("be dead-lettered", reason)),
             Err(MirrorError::Mismatch(reason)) => report(Step::Failed("pause the mirror", reason)),
             Err(MirrorError::Conflict(reason)) => report(Step::Failed("be retried", reason)),
         }
     }
-    while writer.retry().await.map_err(CommandError::context(DRY_RUN_FAILED))? > 0 {}
+    while writer.retry().await.map_err(dry_run_failed)? > 0 {}
     for reason in writer.state.deferred_reasons() {
         report(Step::Deferred(reason.to_owned()));
     }
-    session.rollback().await.map_err(failed)
+    session.rollback().await.map_err(dry_run_failed)
 }

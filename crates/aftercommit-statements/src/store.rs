@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use aftercommit::core::{ConsumerName, StoreError};
+use aftercommit::core::ConsumerName;
 use aftercommit::inbox::{InboxStore, Session as _};
 use aftercommit::{Consumer, FailureClass};
-use aftercommit_diagnostics::command::{CommandError, DRY_RUN_FAILED};
+use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_diagnostics::describe;
 use aftercommit_mapping::Value;
 use async_trait::async_trait;
@@ -155,8 +155,4 @@ impl<S: Dialect> DryRun for Transaction<S> {
     async fn rollback(&mut self) -> Result<(), CommandError> {
         self.session.rollback().await.map_err(dry_run_failed)
     }
-}
-
-fn dry_run_failed(error: StoreError) -> CommandError {
-    CommandError::context(DRY_RUN_FAILED)(error)
 }
