@@ -7,6 +7,9 @@ mod mapping_tests;
 #[cfg(feature = "config")]
 mod mirror;
 #[cfg(feature = "config")]
+mod post_keys;
+mod posting;
+#[cfg(feature = "config")]
 mod read;
 #[cfg(feature = "config")]
 mod routes;
@@ -30,6 +33,7 @@ use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use aftercommit_mirror::Mirror;
 use aftercommit_statements::{Location, Mapping};
 
+pub(crate) use self::posting::Posting;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 
 /// The library's default on PostgreSQL.
@@ -46,6 +50,9 @@ pub(crate) struct Config {
     /// By source. The other sources use the mapping's routes.
     pub(crate) mirrors: BTreeMap<String, Mirror>,
     pub(crate) mapping: Mapping,
+    /// Set if routes post their messages. The file then has neither statements nor mirrors.
+    pub(crate) posting: Option<Posting>,
+    pub(crate) has_relay: bool,
     pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
     pub(crate) circuit_breaker: bool,
@@ -98,14 +105,14 @@ impl Config {
         &self.subscriptions[0]
     }
 
-    /// The subscriptions whose messages run the file's statements.
+    /// The subscriptions whose messages take the file's routes.
     pub(crate) fn routed(&self) -> impl Iterator<Item = &Subscription> {
         self.subscriptions.iter().filter(|it| !self.mirrors.contains_key(&it.source))
     }
 
     /// Whether the retention follows the broker's. Statements keep their records for ever by default, and share the mirrors' inbox.
     pub(crate) fn derives_retention(&self) -> bool {
-        self.retention.is_none() && self.routed().next().is_none()
+        self.retention.is_none() && (self.posting.is_some() || self.routed().next().is_none())
     }
 
     /// The source, unless there are several.
@@ -113,9 +120,10 @@ impl Config {
         (self.subscriptions.len() == 1).then(|| self.first().source.as_str())
     }
 
-    /// The lanes of all sources together.
+    /// The lanes of all sources that hold a connection at once. One that posts needs it only briefly.
     pub(crate) fn total_lanes(&self) -> usize {
-        self.lanes.as_ref().map_or(DEFAULT_LANES, |(lanes, _)| *lanes) * self.subscriptions.len()
+        let lanes = self.lanes.as_ref().filter(|_| self.posting.is_none());
+        lanes.map_or(DEFAULT_LANES, |(lanes, _)| *lanes) * self.subscriptions.len()
     }
 
     /// The mapping, with the Schema Registry of the option or else the file.

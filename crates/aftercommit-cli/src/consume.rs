@@ -2,11 +2,17 @@
 
 mod dry_run;
 mod order;
+#[cfg(feature = "http")]
+mod post;
 mod progress;
+mod relay;
 mod start;
 mod try_mirror;
+#[cfg(feature = "http")]
+mod try_post;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit::ConsumerError;
 use aftercommit::admin::status::{Monitor, Side};
@@ -17,6 +23,7 @@ use aftercommit_statements::{Effects, Mapping, StatementStore as _};
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
+use self::start::Started;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, missing_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
@@ -31,6 +38,21 @@ const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor -
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     let config = Config::load(&args.config, args.database.as_deref())?;
     let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
+    match (&config.posting, &args.samples) {
+        (None, _) if args.sample.send => {
+            return Err(CommandError::Usage("the config file has no `post`; omit --send".to_owned()));
+        }
+        #[cfg(not(feature = "http"))]
+        (Some(_), _) => return Err(CommandError::NotCompiled(vec!["http"])),
+        #[cfg(feature = "http")]
+        (Some(posting), Some(file)) if !(args.sample.send && posting.verifies) => {
+            return try_post::run(None, (&config, posting), &mapping, (file, &args.sample)).await;
+        }
+        // Before it waits for a server.
+        #[cfg(feature = "http")]
+        (Some(posting), _) => drop(posting.endpoints()?),
+        (None, _) => {}
+    }
     let is_service = !args.check && args.samples.is_none();
     let broker = match args.samples {
         Some(_) => None,
@@ -44,6 +66,9 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
+        // As a `Service` does. A sidecar often starts before its servers.
+        let always_waits = is_service && config.posting.is_some() && args.service.wait.is_none();
+        let service = if always_waits { service.with_wait(Duration::MAX) } else { service };
         let open = async || Database::open_for(purpose, &url, &store, DatabaseLabel::ONLY).await;
         let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
         let broker = broker.as_deref().unwrap_or_default();
@@ -76,7 +101,9 @@ pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checke
     let product = database.product();
     let max_sessions = with_store!(database, |store| store.max_sessions());
     let max_lanes = (max_sessions / config.subscriptions.len()).max(1);
-    if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > max_lanes) {
+    let holds_connections = config.posting.is_none();
+    if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| holds_connections && *lanes > max_lanes)
+    {
         let cause = if product == "sqlite" { "" } else { " with the pool size in the database's URL" };
         return Err(at.error(format!("the maximum on {product} is {max_lanes}{cause}")));
     }
@@ -114,6 +141,17 @@ struct Job<'a> {
 impl Job<'_> {
     async fn run(&self) -> Result<u8, CommandError> {
         let Self { args, database, config, mapping, service, stop, .. } = *self;
+        #[cfg(feature = "http")]
+        match (&config.posting, &args.samples) {
+            (Some(posting), Some(file)) => {
+                return try_post::run(Some(database), (config, posting), mapping, (file, &args.sample)).await;
+            }
+            (Some(posting), None) if args.check => {
+                output::out(format!("{} is valid: {}", args.config.display(), post::connect(posting).await?));
+                return Ok(exit::OK);
+            }
+            _ => {}
+        }
         if let Some(file) = &args.samples {
             let source = args.sample.topic.as_ref().unwrap_or(&config.first().source);
             return match config.mirrors.get(source) {
@@ -139,9 +177,10 @@ impl Job<'_> {
             return Ok(exit::OK);
         }
         let effects = Arc::new(Effects::new(&config.first().consumer));
-        let Some((running, mirrors)) = service.retry(stop, async || self.start(&effects).await).await? else {
+        let Some(started) = service.retry(stop, async || self.start(&effects).await).await? else {
             return Ok(exit::OK);
         };
+        let Started { consumers: running, mirrors, relay } = started;
         let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
         if let Some(call) =
             args.store.for_statements(config).cause_of_xa().filter(|_| database.product() == "mysql")
@@ -151,10 +190,13 @@ impl Job<'_> {
                 call.at
             ));
         }
+        #[cfg(feature = "http")]
+        config.posting.iter().for_each(|posting| output::err(post::describe(posting)));
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
-        service.watch_status(with_store!(database, |store| Monitor::new(store, [Side::Inbox])));
+        let sides = std::iter::once(Side::Inbox).chain(relay.as_ref().map(|_| Side::Outbox));
+        service.watch_status(with_store!(database, |store| Monitor::new(store, sides)));
         for mirror in &mirrors {
             service.watch_signal(mirror.signal().clone());
             running.health().report_signal(mirror.source(), mirror.signal());
@@ -167,13 +209,15 @@ impl Job<'_> {
                 () = service.probe(Signal::up("database"), || database.probe()) => {}
             }
         };
+        let consumed = CancellationToken::new();
         let consume = async {
-            let _guard = stopped.drop_guard_ref();
+            let _guards = [stopped.drop_guard_ref(), consumed.drop_guard_ref()];
             running.until(until).await
         };
-        let (done, _) = tokio::join!(consume, join_all(mirrors.iter().map(|it| it.run(&health, &stopped))));
+        let mirroring = join_all(mirrors.iter().map(|it| it.run(&health, &stopped)));
+        let (done, _, published) = tokio::join!(consume, mirroring, self.run_relay(relay, &consumed));
         output::err(format!("stopped: {}", progress::summary(&counts, &effects)));
-        done.map(|()| exit::OK).map_err(failed)
+        done.map_err(failed).and(published).map(|()| exit::OK)
     }
 }
 

@@ -74,8 +74,17 @@ async fn start_on<S: OutboxStore>(
     outbox: S,
     broker: &Arc<dyn Broker>,
 ) -> Result<Running, CommandError> {
-    let store = args.store.clone();
-    let relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
+    start_relay(args.configure(Relay::new(outbox))?, &args.store, broker).await
+}
+
+/// Starts a relay that reports its failed events.
+pub(crate) async fn start_relay<S: OutboxStore>(
+    relay: Relay<S>,
+    store: &StoreArgs,
+    broker: &Arc<dyn Broker>,
+) -> Result<Running, CommandError> {
+    let store = store.clone();
+    let relay = relay.on_failed(move |event| {
         output::warn(format!(
             "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
@@ -97,7 +106,7 @@ fn retry_advice(id: &str, store: &StoreArgs) -> String {
 }
 
 /// Prints when a component becomes unhealthy and when it recovers. Never returns.
-async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
+pub(crate) async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
@@ -122,7 +131,7 @@ async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
     }
 }
 
-fn failed(error: RelayError) -> CommandError {
+pub(crate) fn failed(error: RelayError) -> CommandError {
     match error {
         RelayError::Config(error) => error.into(),
         RelayError::Store(ref store) if !store.is_retryable() => {

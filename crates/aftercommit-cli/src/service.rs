@@ -40,6 +40,11 @@ impl Service {
         Ok(Self { endpoints, began: Instant::now(), wait: args.wait.unwrap_or_default(), startup })
     }
 
+    pub(crate) const fn with_wait(mut self, wait: Duration) -> Self {
+        self.wait = wait;
+        self
+    }
+
     pub(crate) fn watch_consumer(&self, health: aftercommit::Health) {
         if let Some(endpoints) = &self.endpoints {
             endpoints.watch_consumer(health);

@@ -41,6 +41,12 @@ impl Attributes {
     }
 }
 
+/// Returns the attribute that a header carries in binary mode, such as `id` for `ce_id`.
+#[must_use]
+pub fn attribute_of(header: &str) -> Option<&str> {
+    PREFIXES.iter().find_map(|prefix| header.strip_prefix(prefix))
+}
+
 /// Whether the content type declares an event in structured mode.
 #[must_use]
 pub fn is_declared_structured(message: &Message) -> bool {

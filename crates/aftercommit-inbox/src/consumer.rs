@@ -18,7 +18,7 @@ use aftercommit_core::{Failure, Message};
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
-use crate::lease::{LeaseHandler, LeaseStore, Leasing};
+use crate::lease::{LeaseHandler, LeaseStore, Leasing, VerifyingStore};
 use crate::rate_limit::RateLimit;
 use crate::retention::{Retention, RetentionStore};
 use crate::scheduler::breaker::Selection;
@@ -145,6 +145,45 @@ impl<S: InboxStore> Consumer<S> {
     {
         let store = Arc::new(store);
         let leasing = Leasing::new(Arc::clone(&store), handler);
+        Self::with_leasing(store, leasing)
+    }
+
+    /// Creates a consumer in [lease mode](Self::leased) whose handler calls another program with access to the same database. That
+    /// program inserts the inbox record in the transaction of its work, so that **each message takes effect once**.
+    ///
+    /// A message is acknowledged only when its record is found, and is durable.
+    ///
+    /// - After a success without the record, the consumer looks for it for 10 s, and then [pauses](crate::control) all instances. The
+    ///   call is not repeated until an operator resumes them.
+    /// - After a crash, the deadline or [`NoResponse`](crate::lease::NoResponse), an existing record counts as a success.
+    /// - After any other failure, a record may have been committed without the work. The message becomes a dead letter.
+    ///
+    /// The subscription must keep its [failures in the database](aftercommit_core::Subscription::failures_in_database). The handler
+    /// returns an infrastructure failure only if it has sent nothing, and has no [writes](LeaseHandler::complete) of its own.
+    ///
+    /// ```no_run
+    /// # async fn call_billing(consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
+    /// # fn example(store: impl aftercommit_inbox::lease::VerifyingStore) {
+    /// use aftercommit_inbox::{Consumer, Handled, Lease, lease_fn};
+    ///
+    /// let handler = lease_fn(|_, lease: Lease| async move {
+    ///     call_billing(lease.consumer().as_str(), lease.idempotency_key()).await?;
+    ///     Ok(Handled::Applied)
+    /// });
+    /// let consumer = Consumer::verified(store, handler);
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn verified(store: S, handler: impl LeaseHandler<S>) -> Self
+    where
+        S: VerifyingStore,
+    {
+        let store = Arc::new(store);
+        let leasing = Leasing { verifier: Some(store.clone()), ..Leasing::new(Arc::clone(&store), handler) };
+        Self::with_leasing(store, leasing)
+    }
+
+    fn with_leasing(store: Arc<S>, leasing: Leasing) -> Self {
         let handler = Arc::clone(&leasing.handler);
         let mut settings = Settings::default();
         settings.hooks.ignored_by_handler =
@@ -379,6 +418,12 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn is_leased(&self) -> bool {
         self.mode.is_leased()
+    }
+
+    /// Whether it [verifies](Self::verified) the commits of another program.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.mode.is_verified()
     }
 
     /// Whether a [circuit breaker](Self::circuit_breaker) is set.

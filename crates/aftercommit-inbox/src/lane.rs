@@ -22,6 +22,7 @@ pub(crate) mod sessions;
 mod settle;
 pub(crate) mod shared_completion;
 pub(crate) mod transaction;
+pub(crate) mod verified;
 
 use std::sync::Arc;
 use std::time::Duration;

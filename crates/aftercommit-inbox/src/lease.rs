@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A message is `processing` while it has a live lease, and `done` once it has an inbox record. That record is the same in both
-//! modes. Start at [`LeaseRouter`] and [`Consumer::leased`](crate::Consumer::leased).
+//! modes. Start at [`LeaseRouter`] and [`Consumer::leased`](crate::Consumer::leased). With
+//! [`Consumer::verified`](crate::Consumer::verified), the program that the handler calls writes the record instead.
 
 mod completion;
 pub(crate) mod group;
@@ -15,10 +16,11 @@ pub(crate) mod offload;
 mod router;
 pub(crate) mod stalled;
 mod store;
+pub(crate) mod verifying;
 
 use std::sync::Arc;
 
-use aftercommit_core::Message;
+use aftercommit_core::{ConsumerName, Message};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -27,6 +29,7 @@ pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub use router::{LeaseRouter, RouteOutput};
 pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
+pub use verifying::{NoResponse, Throttled, VerifyingStore};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]
@@ -42,6 +45,12 @@ impl Lease {
     #[must_use]
     pub fn idempotency_key(&self) -> &str {
         self.key.id.as_str()
+    }
+
+    /// The consumer name under which the inbox records the message. After a rename, it is still the original one.
+    #[must_use]
+    pub fn consumer(&self) -> &ConsumerName {
+        &self.key.consumer
     }
 
     /// The fencing token. It differs on every attempt, so it is not an idempotency key.

@@ -12,6 +12,7 @@
 //! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
+//! - [`Consumer::verified`] is for a handler in another program, which commits the inbox record with its own work.
 //! - [`Deduplicator`] is the same inbox without a broker, for webhooks.
 //! - [`Consumer::circuit_breaker`] keeps the backlog through an outage, and [`control`] pauses consumers.
 //! - Each start compares itself with the recorded [`deployment`], and warns of changes that can lose or double an effect.

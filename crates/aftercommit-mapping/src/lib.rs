@@ -70,8 +70,18 @@ pub struct Route<S> {
     pub event_types: Vec<String>,
     /// The values that the statements bind.
     pub parameters: Vec<Parameter>,
-    /// Empty if the messages are skipped.
+    /// Empty if the messages are skipped or posted.
     pub statements: Vec<S>,
+    /// Whether the messages go to an HTTP endpoint.
+    pub is_posted: bool,
+}
+
+impl<S> Route<S> {
+    /// Whether its messages are only acknowledged.
+    #[must_use]
+    pub const fn is_skipped(&self) -> bool {
+        self.statements.is_empty() && !self.is_posted
+    }
 }
 
 /// Where a message's id is.
@@ -119,11 +129,17 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
     pub fn check_tombstone(&self) -> Result<(), String> {
         let route = &self.routes[self.route(self.tombstone.as_deref())?];
         match self.key.iter().find(|source| source.part == Part::Body) {
-            Some(source) if !route.statements.is_empty() => Err(format!(
+            Some(source) if !route.is_skipped() => Err(format!(
                 "a tombstone has no body, so `key` cannot read {source}; remove `key` to use the message's own"
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Describes each route as the config file names it.
+    pub fn describe_routes(&self) -> Vec<String> {
+        let event_types = self.routes.iter().flat_map(|route| &route.event_types);
+        event_types.map(|event_type| format!("[on.{event_type:?}]")).collect()
     }
 
     /// Whether a table names this event type.
@@ -164,7 +180,7 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         let values = route.clone().and_then(|index| {
             let route = &self.routes[index];
             // Without its key, it would overtake the other messages of its row.
-            if let (Err(error), false) = (&key, route.statements.is_empty()) {
+            if let (Err(error), false) = (&key, route.is_skipped()) {
                 return Err(format!("no ordering key: {error}"));
             }
             route.parameters.iter().map(|parameter| convert::read(&reader, parameter)).collect()

@@ -6,7 +6,6 @@ use std::time::Duration;
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 
 use crate::clock::Clock;
-#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 use crate::syntax::{Dialect, list};
 
 const MESSAGE: &str = "consumer_name = $1 AND message_id = $2";
@@ -64,7 +63,6 @@ impl Statements {
 }
 
 /// Two statements that complete the leases of one consumer's messages. Each lease that its token holds is changed by one of them.
-#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) fn complete_all(dialect: &Dialect, keys: &[&LeaseKey]) -> String {
     let Some(first) = keys.first() else { return String::new() };
     let ids = Vec::from_iter(keys.iter().map(|key| &key.id));

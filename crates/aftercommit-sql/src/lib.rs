@@ -120,6 +120,8 @@ mod syntax;
 mod timeout;
 #[cfg(feature = "_database")]
 mod url;
+#[cfg(feature = "_database")]
+mod verifying;
 
 #[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};

@@ -38,7 +38,8 @@ pub(super) fn read(mapping: &Mapping, message: &Message) -> Result<Arc<Read>, Fa
 }
 
 /// Makes the consumer take each message's type, id and key from the mapping.
-pub(super) fn install<S: InboxStore>(
+#[must_use]
+pub fn install<S: InboxStore>(
     consumer: Consumer<S>,
     mapping: &Arc<Mapping>,
     name: &ConsumerName,

@@ -6,7 +6,7 @@ use aftercommit::Message;
 use aftercommit::core::ConsumerName;
 use metrics::{Counter, counter};
 
-use crate::{Mapping, converter};
+use crate::{Mapping, Route, converter};
 
 /// Committed messages without an effect, by `reason`.
 const NO_EFFECT: &str = "aftercommit_no_effect_total";
@@ -52,13 +52,15 @@ impl Effects {
         self.applied.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn committed(&self, mapping: &Mapping, message: &Message) {
+    /// Counts a message by what its route has done.
+    pub fn committed(&self, mapping: &Mapping, message: &Message) {
         let Ok(read) = converter::read(mapping, message) else { return };
-        let is_empty =
-            read.mapped.route.as_ref().is_ok_and(|route| mapping.routes[*route].statements.is_empty());
-        let NoEffect { count, metric } = match is_empty {
+        let route = read.mapped.route.as_ref().ok().map(|route| &mapping.routes[*route]);
+        let has_effect =
+            route.is_some_and(|route| route.is_posted) || read.has_effect.load(Ordering::Relaxed);
+        let NoEffect { count, metric } = match route.is_some_and(Route::is_skipped) {
             true if !mapping.names(read.mapped.event_type.as_deref()) => &self.unmatched,
-            false if !read.has_effect.load(Ordering::Relaxed) => &self.no_rows,
+            false if !has_effect => &self.no_rows,
             _ => return self.applied(),
         };
         count.fetch_add(1, Ordering::Relaxed);

@@ -214,8 +214,7 @@ pub(super) fn refuse_epoch_times(
 #[async_trait]
 impl<S: Dialect> Handler<S> for SqlHandler<S> {
     fn routes(&self) -> Option<Vec<String>> {
-        let event_types = self.mapping.routes.iter().flat_map(|route| &route.event_types);
-        Some(event_types.map(|event_type| format!("[on.{event_type:?}]")).collect())
+        Some(self.mapping.describe_routes())
     }
 
     fn has_route(&self, event_type: Option<&str>, _version: Option<&str>) -> bool {

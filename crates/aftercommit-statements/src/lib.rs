@@ -29,6 +29,7 @@ mod statement;
 mod store;
 mod syntax;
 
+pub use converter::install as install_mapping;
 pub use effects::{Effects, Totals};
 pub use location::Location;
 pub use statement::{Statement, mysql_error, other_row_error, parse};

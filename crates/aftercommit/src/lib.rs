@@ -56,6 +56,7 @@
 //! | Control retries | [`Failure`], [`RetryPolicy`] |
 //! | Test a service | [`testing::TestService`] |
 //! | Call another system from a handler | [`LeaseRouter`], [`Lease`], [`Consumer::leased`] |
+//! | Post messages to an application in another language | [`http::Endpoint`], [`Consumer::verified`] |
 //! | Choose what identifies a message | [`IdPolicy`], [`IdSource`], [`MissingId`] |
 //! | Deduplicate webhooks | [`Deduplicator`] |
 //! | Tune the parts, or run them without a service | [`Consumer`], [`outbox::Relay`], [`connect()`] |
@@ -138,6 +139,7 @@
         feature = "sqlx-sqlite",
         feature = "sea-orm",
         feature = "avro",
+        feature = "http",
         feature = "endpoints",
         feature = "testing",
         feature = "console"
@@ -159,6 +161,8 @@ pub use aftercommit_avro as avro;
 #[cfg(feature = "console")]
 pub use aftercommit_console as console;
 pub use aftercommit_core as core;
+#[cfg(feature = "http")]
+pub use aftercommit_http as http;
 pub use aftercommit_inbox as inbox;
 #[cfg(feature = "kafka")]
 pub use aftercommit_kafka as kafka;
@@ -193,4 +197,6 @@ pub use aftercommit_inbox::{
 };
 pub use aftercommit_outbox::Event;
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};
+#[doc(hidden)]
+pub use service::verifiable_route;
 pub use service::{Service, ServiceError, ServiceHandle};

@@ -15,6 +15,7 @@ use aftercommit_inbox::store::IntoInbox;
 use aftercommit_inbox::{Consumer, Handler, InboxStore, RetentionStore, shutdown_signal};
 use aftercommit_outbox::{HasOutbox, Relay, RelayError};
 
+pub use self::defaults::verifiable_route;
 pub use self::error::ServiceError;
 pub use self::handle::ServiceHandle;
 #[cfg(feature = "endpoints")]

@@ -30,8 +30,8 @@ pub(crate) struct Fixture {
     pub(crate) name: String,
     /// Added to the number of each message, for runs that share an inbox.
     pub(crate) first_number: u32,
-    /// The table in which each message must leave exactly one row.
-    pub(crate) verified_table: &'static str,
+    /// The table in which each message must leave exactly one row; `None` if the effects are not in the database.
+    pub(crate) verified_table: Option<&'static str>,
     queue: Box<dyn Queue>,
     schema: Schema,
     wal: i64,
@@ -58,7 +58,7 @@ impl Fixture {
             target: target.clone(),
             name,
             first_number: 0,
-            verified_table: "effects",
+            verified_table: Some("effects"),
             queue,
             schema,
             wal: 0,
@@ -124,7 +124,8 @@ impl Fixture {
 
     /// Checks that this many messages wrote exactly one row each, and returns the number of their transactions.
     pub(crate) async fn verify_effects(&mut self, messages: u32) -> Result<i64> {
-        let (rows, ids, commits) = self.schema.count_effects(&self.name, self.verified_table).await?;
+        let Some(table) = self.verified_table else { return Ok(0) };
+        let (rows, ids, commits) = self.schema.count_effects(&self.name, table).await?;
         if rows != i64::from(messages) || ids != rows {
             return Err(Error::new(format!(
                 "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"

@@ -9,6 +9,7 @@ mod cells;
 mod child;
 mod error;
 mod fixture;
+mod http_app;
 mod meter;
 mod metered;
 mod mysql;

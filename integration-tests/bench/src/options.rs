@@ -40,7 +40,7 @@ enum Cli {
     Inbox(Options),
     /// Measure the relay's rate and latency, and the cost of waking it
     Relay(Options),
-    /// Compare 200 handlers of 100 ms on a pool of 10 with the ideal 2000/s
+    /// Compare 200 handlers of 100 ms on a pool of 10 with the ideal 2000/s, and HTTP delivery with a hand-written loop
     Lease(Options),
     /// Compare a large inbox with an empty one, also during pruning
     Retention(Options),

@@ -1,5 +1,5 @@
 //! The baselines: hand-written loops on the bare broker client and sqlx. Each does BEGIN, claim,
-//! business write, COMMIT, acknowledge.
+//! business write, COMMIT, acknowledge. The exception is plain-post, which calls an application instead.
 //!
 //! They are written for speed only: any error ends them, and they have no reconnects, retries, dead
 //! letters or health reporting.
@@ -12,11 +12,12 @@ mod chain;
 mod client;
 mod kafka;
 mod mysql;
+mod post;
 mod pulsar;
 mod rabbitmq;
 pub(crate) mod rocketmq;
 mod single;
-mod sql;
+pub(crate) mod sql;
 
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ use crate::meter::Meter;
 use crate::target::{Product, Target};
 pub(crate) use chain::Link;
 use client::{Client, Delivery};
+pub(crate) use post::Poster;
 
 /// The consumer's name in the inbox.
 pub(crate) const CONSUMER: &str = "bench";
@@ -49,7 +51,7 @@ pub(crate) fn group(topic: &str) -> String {
 /// The concurrency of a consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// Database connections, each with one transaction at a time.
+    /// Database connections, each with one transaction at a time. For [`Work::Post`], HTTP connections.
     pub(crate) connections: usize,
     /// The maximum number of unsettled messages.
     pub(crate) prefetch: u16,
@@ -73,6 +75,8 @@ pub(crate) enum Work {
     Apply(Writes),
     /// They are one handler of a chain, on PostgreSQL.
     Chain(Link),
+    /// They post each to an application, and use no database.
+    Post(Box<Poster>),
 }
 
 /// A running baseline.
@@ -92,7 +96,7 @@ struct Worker<D> {
     meter: Arc<Meter>,
 }
 
-/// Starts a baseline on a queue, creating its table in the schema of the same name.
+/// Starts a baseline on a queue, creating its table, if it has one, in the schema of the same name.
 ///
 /// # Errors
 /// If a server is unreachable or rejects a request.
@@ -106,7 +110,10 @@ pub(crate) async fn start(
     work: &Work,
     meter: &Arc<Meter>,
 ) -> Result<Loop> {
-    let databases = connect(target, queue, shape.connections).await?;
+    let databases = match work {
+        Work::Apply(_) | Work::Chain(_) => connect(target, queue, shape.connections).await?,
+        Work::Post(_) => Vec::new(),
+    };
     Ok(match target.product {
         Product::RabbitMq => {
             spawn(rabbitmq::open(&target.url, queue, shape.prefetch).await?, databases, shape, work, meter)
@@ -152,9 +159,14 @@ fn spawn<D: Delivery>(
     let deliveries = Arc::new(Mutex::new(client.deliveries));
     let mut workers = JoinSet::new();
     workers.spawn(client.background);
+    let new_worker = || Worker { deliveries: Arc::clone(&deliveries), meter: Arc::clone(meter) };
+    if let Work::Post(poster) = work {
+        for _ in 0..shape.connections {
+            workers.spawn(new_worker().posts(Poster::clone(poster)));
+        }
+    }
     for database in databases {
-        let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
-        let worker = Worker { deliveries, meter };
+        let worker = new_worker();
         match (database, work) {
             (Database::Postgres(database), Work::Chain(link)) => {
                 workers.spawn(worker.chained(database, link.clone()))

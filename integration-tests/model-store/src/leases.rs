@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld, VerifyingStore};
 use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
 use aftercommit_inbox::{LeaseStore, StoreError};
 use async_trait::async_trait;
@@ -131,5 +131,43 @@ impl LeaseStore for ModelStore {
             db.write(key.id.as_str()).await?;
         }
         Ok(completed)
+    }
+}
+
+#[async_trait]
+impl VerifyingStore for ModelStore {
+    async fn check_verifying(&self) -> Result<(), StoreError> {
+        self.check_tables().await
+    }
+
+    async fn finish_verified(
+        &self,
+        session: &mut ModelSession,
+        keys: &[&LeaseKey],
+    ) -> Result<(), StoreError> {
+        let holders = Vec::from_iter(keys.iter().copied().map(holder));
+        let finish =
+            move |db: &mut Engine| holders.iter().try_for_each(|holder| complete(db, holder).map(drop));
+        session.autocommit("finishing verified leases", finish).await
+    }
+
+    async fn replace_token(
+        &self,
+        session: &mut ModelSession,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError> {
+        let (key, former) = holder(key);
+        let token = Some(token.to_owned());
+        let replace = move |db: &mut Engine| {
+            let end = db.after(duration);
+            let change = |lease: &mut LeaseRow| {
+                lease.token.clone_from(&token);
+                lease.expires_at = end;
+            };
+            db.leases.update_if(&key, |lease| lease.token == former, change).map(drop)
+        };
+        session.autocommit("replacing a lease's token", replace).await
     }
 }

@@ -20,6 +20,7 @@
 pub mod browser;
 pub mod conda;
 mod error;
+pub mod node;
 pub mod ports;
 mod process;
 pub mod programs;

@@ -38,7 +38,16 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     }
     steps.deny();
     steps.conda_tool("actionlint", &[".github/workflows/ci.yml"]);
-    steps.conda_tool("biome", &["lint", "--error-on-warnings", "crates/aftercommit-console/assets"]);
+    steps.conda_tool(
+        "biome",
+        &[
+            "lint",
+            "--error-on-warnings",
+            "crates/aftercommit-console/assets",
+            "examples/node/app.js",
+            "examples/node/inbox.js",
+        ],
+    );
     if book::has_tools() {
         steps.step("book", book::build);
     } else {

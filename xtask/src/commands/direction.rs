@@ -24,7 +24,7 @@ const BELOW_LANES: [&str; 3] = [
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
     let brokers = || BROKERS.iter().map(|broker| broker.name).chain(["memory", "sqlqueue"]);
     let libraries = || {
-        let own = ["", "core", "inbox", "outbox", "sql", "avro", "admin", "console", "conformance"];
+        let own = ["", "core", "inbox", "outbox", "sql", "avro", "http", "admin", "console", "conformance"];
         brokers().chain(own).collect::<Vec<_>>()
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
@@ -32,6 +32,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         "core" | "test-servers" => Some(vec![]),
         "xtask" => Some(vec!["test-servers"]),
         "inbox" | "outbox" | "avro" => Some(vec!["core"]),
+        "http" => Some(vec!["core", "inbox"]),
         "sql" | "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         "console" => Some(vec!["core", "inbox", "outbox", "admin"]),
         _ if brokers().any(|broker| broker == name) => Some(vec!["core"]),
@@ -56,7 +57,7 @@ fn is_forbidden_client(name: &str, need: &str) -> bool {
     let is_broker_client = BROKERS.iter().any(|broker| [broker.client, broker.word].contains(&need));
     let is_client = is_broker_client || ["sqlx", "rusqlite"].contains(&need);
     match name {
-        "core" | "inbox" | "outbox" | "avro" | "admin" | "console" | "memory" | "model-store"
+        "core" | "inbox" | "outbox" | "avro" | "http" | "admin" | "console" | "memory" | "model-store"
         | "simulation" => is_client,
         "sqlqueue" => is_client && need != "sqlx",
         _ => is_client && client_of(name).is_some_and(|own| need != own),

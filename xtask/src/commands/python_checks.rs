@@ -6,7 +6,8 @@ use test_servers::{Result, python};
 
 use super::cargo::{output, root};
 
-const TOOLS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
+/// mypy needs the types of the example's framework.
+const TOOLS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0", "flask==3.1.3"];
 
 /// Installs both tools unless they are installed.
 pub(crate) fn install() -> Result<()> {

@@ -101,6 +101,7 @@ fn missing(full: bool) -> Vec<Need> {
         ),
         need("protoc", &["protobuf-compiler"], on_path("protoc")),
         need("Prometheus and promtool", &["prometheus"], on_path("prometheus") && on_path("promtool")),
+        need("Node.js and npm", &["nodejs", "npm"], on_path("node") && on_path("npm")),
         need("PgBouncer", &["pgbouncer"], services::postgres::Pooler::is_installed()),
         need("python3 with pika", &["python3", "python3-pika"], python::with_pika().is_ok()),
         need(

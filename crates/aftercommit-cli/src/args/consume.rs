@@ -27,6 +27,8 @@ retention = "7d"
 sql = "UPDATE stock SET n = n - :qty WHERE sku = :sku"
 params = { sku.text = "/sku", qty.integer = "/qty" }
 
+In place of `sql`, post = "http://localhost:3000/orders" sends each message to an application in any language.
+
 A parameter is text, integer, decimal, boolean, json, bytes, base64, epoch_seconds, epoch_millis, epoch_micros, epoch_nanos,
 epoch_days, rfc3339, time_millis, time_micros or connect_decimal. It comes from a JSON pointer, "header:NAME", "key",
 "key:/POINTER", "routing_key", "topic", "body", "id" or "type". SIGTERM and Ctrl-C shut the consumer down gracefully."#;
@@ -37,10 +39,11 @@ pub(crate) struct ConsumeArgs {
     /// The TOML file that describes the consumer
     #[arg(long, value_name = "FILE")]
     pub(crate) config: PathBuf,
-    /// Read the file, prepare every statement in the database, and exit. Changes nothing
+    /// Read the file, prepare every statement in the database, connect to every endpoint, and exit. Changes nothing
     #[arg(long)]
     pub(crate) check: bool,
-    /// Run the JSON messages of this file in a transaction that is rolled back, print their values and affected rows, and exit
+    /// Run the JSON messages of this file in a transaction that is rolled back, print their values and affected rows, and exit.
+    /// With `post`, print their requests without sending them
     #[arg(long = "try", id = "try", value_name = "FILE", conflicts_with = "check")]
     pub(crate) samples: Option<PathBuf>,
     /// Broker URL (default: the file's `broker`, else AFTERCOMMIT_BROKER_URL)
@@ -74,6 +77,9 @@ pub(crate) struct SampleArgs {
     /// A header of every sample (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header, requires = "try", help_heading = HEADING)]
     pub(crate) header: Vec<(String, String)>,
+    /// With `post`: send the requests under new ids, and verify their commits. What the application does is not rolled back
+    #[arg(long, requires = "try", help_heading = HEADING)]
+    pub(crate) send: bool,
     /// The samples' routing key
     #[arg(long, value_name = "KEY", requires = "try", help_heading = HEADING)]
     pub(crate) routing_key: Option<String>,

@@ -102,9 +102,10 @@ impl StoreArgs {
     /// The options of a store that runs a config file's statements.
     pub(crate) fn for_statements(&self, config: &Config) -> Self {
         let statements = config.mapping.routes.iter().flat_map(|route| route.statements.clone()).collect();
-        // The consumer needs two connections beside its lanes.
+        // The consumer needs two connections beside its lanes, and the relay four beside its two.
+        let for_relay = if config.has_relay { 6 } else { 0 };
         Self {
-            connections: Some(config.total_lanes() + 2),
+            connections: Some(config.total_lanes() + 2 + for_relay),
             runs_statements: true,
             statements,
             ..self.clone()

@@ -14,6 +14,8 @@ use aftercommit_statements::{Location, Syntax};
 
 use super::environment::{expand_name, expand_url};
 use super::mirror::{MIRROR_KEYS, refuse_unused};
+use super::post_keys::posting;
+use super::posting::DEFAULT_LANES;
 use super::sources::sources;
 use super::table::{Entry, File, flag};
 use super::{Config, default_prefetch, parse_storage};
@@ -21,6 +23,10 @@ use crate::args::parse_duration;
 use crate::args::url::DATABASE;
 
 const MAX_LANES: i32 = 64;
+/// A lane that posts holds no connection.
+const MAX_POSTING_LANES: i32 = 1000;
+/// The library's default in lease mode.
+const PREFETCH_PER_POSTING_LANE: usize = 5;
 const MAX_BATCH: i32 = 1000;
 
 /// A transaction's fixed cost equals that of about 100 events. Larger batches need more memory.
@@ -61,6 +67,13 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
             renamed_from,
             confirm_new_consumer,
             start_at_new_messages,
+            ordered,
+            relay,
+            verify,
+            lease,
+            timeout,
+            secret,
+            headers,
             on,
         ],
         mirror,
@@ -92,6 +105,13 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
             "renamed_from",
             "confirm_new_consumer",
             "start_at_new_messages",
+            "ordered",
+            "relay",
+            "verify",
+            "lease",
+            "timeout",
+            "secret",
+            "headers",
             "on",
         ],
         MIRROR_KEYS,
@@ -123,8 +143,36 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         }
         subscription.failures = FailureStorage::Database;
     }
+    let tables = on.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
+    let routes = super::routes::routes(&tables, syntax(database_option, database.as_ref()))?;
+    let posting = posting(&tables, &[timeout, secret, headers], verify, lease)?;
+    let is_ordered = flag(ordered, false)?;
+    if posting.is_some() || is_ordered {
+        subscription.failures = FailureStorage::Database;
+    }
     if let Some(entry) = &failures {
         subscription.failures = entry.parse(parse_storage)?;
+        let is_verified = posting.as_ref().is_some_and(|posting| posting.verifies);
+        if subscription.has_failures_at_broker() && (is_ordered || is_verified) {
+            let cause = if is_ordered { "`ordered`" } else { "verified delivery" };
+            return Err(entry.at.error(format!("{cause} needs failures in the database; remove it")));
+        }
+    }
+    if posting.is_some() && !mirrors.is_empty() {
+        return Err(source
+            .at
+            .error("a file with `post` cannot have a mirror; give that its own file and consumer"));
+    }
+    if let Some(entry) = max_batch.as_ref().filter(|_| posting.is_some()) {
+        return Err(entry
+            .at
+            .error("`post` sends each message separately; remove it, and set `lanes` for concurrency"));
+    }
+    let implied = [&blocking_keys, &blocking_dead_letters, &ordered_keyless];
+    if let Some(entry) =
+        implied.into_iter().flatten().find(|it| is_ordered && matches!(it.boolean(), Ok(false)))
+    {
+        return Err(entry.at.error("it contradicts ordered = true; remove one of the two"));
     }
     if !mirrors.is_empty() && subscription.has_failures_at_broker() {
         return Err(failures
@@ -133,16 +181,24 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
             .error("a file with a mirror needs failures = \"database\"; set that"));
     }
     subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
-    let lanes = lanes.map(|lanes| lanes.count(MAX_LANES).map(|count| (count, lanes.at))).transpose()?;
+    if is_ordered {
+        subscription = subscription.ordered();
+    }
+    let max_lanes = if posting.is_some() { MAX_POSTING_LANES } else { MAX_LANES };
+    let lanes = lanes.map(|lanes| lanes.count(max_lanes).map(|count| (count, lanes.at))).transpose()?;
     let max_batch = max_batch.map(|batch| batch.count(MAX_BATCH)).transpose()?;
     let (max_batch, max_mirror_batch) = (max_batch.unwrap_or(1), max_batch.unwrap_or(DEFAULT_MIRROR_BATCH));
     let rate_limit = rate_limit.as_ref().map(rate).transpose()?;
     // With a rate limit, the library chooses a smaller one.
     let prefetch = |max_batch| {
-        rate_limit.is_none().then(|| default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch))
+        let lanes = lanes.as_ref().map(|(count, _)| *count);
+        let prefetch = match posting {
+            Some(_) => u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * PREFETCH_PER_POSTING_LANE).ok(),
+            None => Some(default_prefetch(lanes, max_batch)),
+        };
+        prefetch.filter(|_| rate_limit.is_none())
     };
     subscription.prefetch = prefetch(max_batch);
-    let routes = on.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
     if routes.is_empty() && has_statements {
         return Err(root.at.error(
             "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type; for change events, set mirror = \"TABLE\"",
@@ -157,7 +213,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
             .flat_map(Entry::items)
             .map(|item| source_except(&item, &[], ", \"id\", \"type\""))
             .collect::<Result<_, _>>()?,
-        routes: super::routes::routes(&routes, syntax(database_option, database.as_ref()))?,
+        routes,
         decoder: Decoder::new(
             max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
         ),
@@ -182,13 +238,15 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         retention: retention.map(|age| retention_age(&age, &subscription)).transpose()?,
         subscriptions: sources.into_iter().map(with_common).collect(),
         // Without a key, more lanes could only be meant for the messages that have none.
-        ordered_keyless: flag(ordered_keyless, lanes.is_none() || !mapping.key.is_empty())?,
+        ordered_keyless: flag(ordered_keyless, lanes.is_none() || is_ordered || !mapping.key.is_empty())?,
         mirrors,
         mapping,
         lanes,
         max_batch,
         max_mirror_batch,
-        circuit_breaker: flag(circuit_breaker, false)?,
+        circuit_breaker: flag(circuit_breaker, posting.is_some())?,
+        posting,
+        has_relay: flag(relay, false)?,
         rate_limit,
         declare: flag(declare, true)?,
         migrate: flag(migrate, true)?,

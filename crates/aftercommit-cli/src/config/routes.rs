@@ -1,4 +1,4 @@
-//! The tables under `on`: each event type's statements and parameters.
+//! The tables under `on`: each event type's statements and parameters, or its endpoint.
 
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::ANY_TYPE;
@@ -7,6 +7,7 @@ use aftercommit_mapping::source::Source;
 use aftercommit_statements::Route;
 use aftercommit_statements::{Statement, Syntax};
 
+use super::post_keys::{ENDPOINT_KEYS, refuse_stray};
 use super::table::{Entry, flag};
 
 /// Without a database, as in `publish`, the statements are not run and may have any syntax.
@@ -24,6 +25,15 @@ pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Ve
                 .at
                 .error(format!("the event type {name:?} has two tables; remove it from one")));
         }
+        let has_statements = |route: &Route| !route.statements.is_empty();
+        let is_mixed = routes.iter().any(|other| {
+            other.is_posted && has_statements(&route) || route.is_posted && has_statements(other)
+        });
+        if is_mixed {
+            return Err(entry.at.error(
+                "a consumer either posts or runs statements; give each kind its own file and consumer",
+            ));
+        }
         routes.push(route);
     }
     Ok(routes)
@@ -39,19 +49,38 @@ fn event_type(name: &str) -> Result<String, &'static str> {
 fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
     // TOML reads [on.order.created] as a table within a table.
     let is_nested = |inner: &&Entry<'_>| {
-        !["params", "sql"].contains(&inner.name)
-            && inner.entries().is_ok_and(|keys| keys.iter().any(|key| key.name == "sql"))
+        !["params", "sql", "headers"].contains(&inner.name)
+            && inner.entries().is_ok_and(|keys| keys.iter().any(|key| ["sql", "post"].contains(&key.name)))
     };
     if let Some(inner) = entry.entries()?.iter().find(is_nested) {
         let quoted = format!("[on.\"{}.{}\"]", entry.name, inner.name);
         return Err(inner.at.error(format!("an event type with a dot needs quotes: {quoted}")));
     }
     let mut event_types = vec![event_type(entry.name).map_err(|what| entry.at.error(what))?];
-    let [sql, params, also, require_row] = entry.keys(["sql", "params", "also", "require_row"])?;
+    let is_file_key = |inner: &&Entry<'_>| ["verify", "lease", "relay"].contains(&inner.name);
+    if let Some(inner) = entry.entries()?.iter().find(is_file_key) {
+        return Err(inner.at.error("it applies to the whole file; move it above the first table"));
+    }
+    let ([sql, params, also, require_row, post], of_endpoint) =
+        entry.keys_with(["sql", "params", "also", "require_row", "post"], ENDPOINT_KEYS)?;
     for other in also.iter().flat_map(Entry::items) {
         event_types.push(other.parse(event_type)?);
     }
-    let sql = sql.ok_or_else(|| entry.missing("sql", "\"UPDATE …\", or sql = [] to skip these messages"))?;
+    if post.is_some() {
+        if let Some(entry) = sql.or(params).or(require_row) {
+            return Err(entry
+                .at
+                .error("it cannot be beside `post`, which sends the whole message; remove one of the two"));
+        }
+        return Ok(Route { event_types, parameters: Vec::new(), statements: Vec::new(), is_posted: true });
+    }
+    let sql = sql.ok_or_else(|| {
+        entry.missing(
+            "sql",
+            "\"UPDATE …\", or sql = [] to skip these messages, or post = \"URL\" to send them",
+        )
+    })?;
+    refuse_stray(&of_endpoint)?;
     let declared = params.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
     let parameters = declared.iter().map(parameter).collect::<Result<Vec<_>, _>>()?;
     let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
@@ -64,7 +93,7 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
             .at
             .error(format!("no statement uses :{}; correct the name or remove it", unused.name)));
     }
-    Ok(Route { event_types, parameters, statements })
+    Ok(Route { event_types, parameters, statements, is_posted: false })
 }
 
 /// An item of `sql` is a string, or a table that has its own `require_row`.

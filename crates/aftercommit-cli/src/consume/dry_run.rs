@@ -9,7 +9,7 @@ use aftercommit::core::{MessageId, Origin, inert};
 use aftercommit::{IdSource, Message};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::json::Document;
-use aftercommit_mapping::{Id, Mapped};
+use aftercommit_mapping::{Id, Mapped, Value};
 use aftercommit_statements::{Mapping, Statement, StatementStore as _};
 
 use crate::args::SampleArgs;
@@ -19,25 +19,70 @@ use crate::samples::{self, Sample};
 use crate::table::MAX_CELL;
 use crate::{exit, output};
 
+/// A sample that has an id and a route.
+pub(super) struct Tried<'a> {
+    /// With the event type that the mapping has read.
+    #[cfg_attr(not(feature = "http"), expect(dead_code))]
+    pub(super) message: &'a Message,
+    /// `None` for a position id.
+    #[cfg_attr(not(feature = "http"), expect(dead_code))]
+    pub(super) id: Option<&'a MessageId>,
+    pub(super) route: usize,
+    values: &'a [Value],
+}
+
+/// How many samples were tried.
+pub(super) struct Tally {
+    pub(super) samples: usize,
+    pub(super) failures: usize,
+}
+
+pub(super) const ROLLED_BACK: &str = "all changes were rolled back";
+
+impl Tally {
+    /// Returns the exit code. `effect` says what remains of them.
+    pub(super) fn report(&self, effect: &str) -> u8 {
+        let Self { samples, failures } = *self;
+        let plural = if samples == 1 { "" } else { "s" };
+        output::out(format!("tried {samples} sample{plural}, {failures} failed; {effect}"));
+        if failures == 0 { exit::OK } else { exit::FAILED }
+    }
+}
+
 pub(super) async fn run(
     database: &Database,
     config: &Config,
     mapping: &Arc<Mapping>,
-    (file, args): (&Path, &SampleArgs),
+    samples: (&Path, &SampleArgs),
 ) -> Result<u8, CommandError> {
+    let mut transaction = with_store!(database, |store| store.dry_run(mapping)).await?;
+    let apply = async |tried: Tried<'_>| transaction.apply(tried.route, tried.values, &mut print_rows).await;
+    let tally = try_samples(config, mapping, samples, apply).await?;
+    transaction.rollback().await?;
+    Ok(tally.report(ROLLED_BACK))
+}
+
+/// Prints what becomes of each sample. The inner error of `apply` says that for one which fails.
+pub(super) async fn try_samples(
+    config: &Config,
+    mapping: &Mapping,
+    (file, args): (&Path, &SampleArgs),
+    mut apply: impl AsyncFnMut(Tried<'_>) -> Result<Result<(), String>, CommandError>,
+) -> Result<Tally, CommandError> {
     let samples = samples::read(file)?;
     if args.event_type.is_some() && mapping.event_type.is_some() {
         return Err(CommandError::Usage(
             "the config file sets `type`, so --type would be ignored; remove one of them".to_owned(),
         ));
     }
-    let mut transaction = with_store!(database, |store| store.dry_run(mapping)).await?;
-    let (mut applied, mut failures) = (HashMap::<MessageId, &Sample>::new(), 0);
+    let mut applied = HashMap::<MessageId, &Sample>::new();
+    let mut failures = 0;
     for sample in &samples {
         let place = format!("{}:{}", file.display(), sample.line);
-        let message = message(sample, config, args)
+        let mut message = message(sample, config, args)
             .map_err(|what| CommandError::InvalidLine(format!("{place}: {what}")))?;
         let mapped = mapping.read(&message);
+        message.event_type.clone_from(&mapped.event_type);
         print_values(&place, mapping, &mapped);
         let result = match (&mapped.id, &mapped.route, &mapped.values) {
             (Ok(Some(id)), ..) if applied.contains_key(id) => {
@@ -55,7 +100,8 @@ pub(super) async fn run(
                 Err(format!("dead-lettered: {reason}"))
             }
             (Ok(id), Ok(route), Ok(values)) => {
-                let result = transaction.apply(*route, values, &mut print_rows).await?;
+                let result =
+                    apply(Tried { message: &message, id: id.as_ref(), route: *route, values }).await?;
                 if result.is_ok() {
                     applied.extend(id.clone().map(|id| (id, sample)));
                 }
@@ -67,15 +113,7 @@ pub(super) async fn run(
             output::out(format!("  would be {}", inert(what)));
         }
     }
-    transaction.rollback().await?;
-    Ok(summary(samples.len(), failures))
-}
-
-/// Returns the exit code.
-pub(super) fn summary(samples: usize, failures: usize) -> u8 {
-    let plural = if samples == 1 { "" } else { "s" };
-    output::out(format!("tried {samples} sample{plural}, {failures} failed; all changes were rolled back"));
-    if failures == 0 { exit::OK } else { exit::FAILED }
+    Ok(Tally { samples: samples.len(), failures })
 }
 
 fn print_rows(statement: &Statement, rows: u64) {
@@ -104,7 +142,7 @@ fn print_values(place: &str, mapping: &Mapping, mapped: &Mapped) {
     for (parameter, value) in route.parameters.iter().zip(values) {
         output::out(format!("  :{} = {}", parameter.name, readable(&value.to_string(), MAX_CELL)));
     }
-    if route.statements.is_empty() {
+    if route.is_skipped() {
         output::out("  no statements");
     }
 }

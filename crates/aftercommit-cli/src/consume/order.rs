@@ -31,7 +31,7 @@ pub(super) fn describe(config: &Config, delivery: Option<Order>) -> String {
             Some(Order::None) => {
                 Some("but the broker does not guarantee an order for this source without its ordered mode")
             }
-            Some(Order::PerSource) => {
+            Some(Order::PerSource) if !routed.requires_order => {
                 Some("with several instances, only if one is the single active consumer")
             }
             _ => None,

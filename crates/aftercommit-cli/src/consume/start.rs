@@ -1,4 +1,4 @@
-//! Starts one consumer for the sources that run statements, and one for each mirror.
+//! Starts one consumer for the sources that run statements or post, and one for each mirror.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use aftercommit::core::ConfigError;
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit::inbox::deployment::{Queues, announce, declare};
 use aftercommit::inbox::{InboxStore, RetentionStore};
-use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription};
+use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription, outbox};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, MirrorDatabase as _};
 use aftercommit_statements::{Effects, StatementStore as _};
@@ -28,11 +28,15 @@ type Start = Box<
     dyn FnOnce(Arc<dyn Broker>, Option<Retention>) -> LocalBoxFuture<'static, Result<Running, ConsumerError>>,
 >;
 
+/// What the command runs.
+pub(super) struct Started {
+    pub(super) consumers: Running,
+    pub(super) mirrors: Vec<Box<dyn Background>>,
+    pub(super) relay: Option<outbox::Running>,
+}
+
 impl Job<'_> {
-    pub(super) async fn start(
-        &self,
-        effects: &Arc<Effects>,
-    ) -> Result<(Running, Vec<Box<dyn Background>>), CommandError> {
+    pub(super) async fn start(&self, effects: &Arc<Effects>) -> Result<Started, CommandError> {
         let Self { config, database, mapping, .. } = *self;
         // First, so that a wrong statement or database leaves nothing behind.
         check(database, config).await?;
@@ -41,14 +45,12 @@ impl Job<'_> {
             migrated.map_err(CommandError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
         }
         let mut starts = Vec::new();
-        let routed = Vec::from_iter(config.routed().cloned());
-        if !routed.is_empty() {
+        if config.routed().next().is_some() && config.posting.is_none() {
             let name = &config.first().consumer;
             starts.push(with_store!(database, |store| {
                 let consumer =
                     store.statement_consumer(name, mapping, config.max_batch, Arc::clone(effects)).await?;
-                let consumer = if config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
-                self.with_limits(consumer, routed)
+                self.with_routed(consumer)
             }));
         }
         let broker = aftercommit::connect(self.broker).await;
@@ -87,9 +89,39 @@ impl Job<'_> {
                 self.with_limits(consumer, vec![subscription.clone()])
             }));
         }
+        let relay = self.start_relay(&broker).await?;
+        #[cfg(feature = "http")]
+        if let Some(posting) = &config.posting {
+            let effects = Arc::clone(effects);
+            let wake = relay.as_ref().map(outbox::Running::wake_handle);
+            starts.push(with_store!(database, |store| {
+                self.with_routed(super::post::consumer(
+                    store.clone(),
+                    (config, posting),
+                    mapping,
+                    effects,
+                    wake,
+                )?)
+            }));
+        }
         let starts = starts.into_iter().map(|start| start(Arc::clone(&broker), retention));
         let results = stream::iter(starts).buffered(CONCURRENT_STARTS).collect().await;
-        Ok((all_or_none(results).await.map_err(failed)?, mirrors))
+        match all_or_none(results).await {
+            Ok(consumers) => Ok(Started { consumers, mirrors, relay }),
+            Err(error) => {
+                if let Some(relay) = relay {
+                    // The consumer's error is the one to fix.
+                    let _ = relay.until(async {}).await;
+                }
+                Err(failed(error))
+            }
+        }
+    }
+
+    /// For the consumer of the file's routes.
+    fn with_routed<S: InboxStore + RetentionStore>(&self, consumer: Consumer<S>) -> Start {
+        let consumer = if self.config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
+        self.with_limits(consumer, Vec::from_iter(self.config.routed().cloned()))
     }
 
     fn with_limits<S: InboxStore + RetentionStore>(

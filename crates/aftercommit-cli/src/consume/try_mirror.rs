@@ -6,7 +6,7 @@ use aftercommit::core::inert;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Mirror, Step};
 
-use super::dry_run::{message, summary};
+use super::dry_run::{ROLLED_BACK, Tally, message};
 use crate::args::SampleArgs;
 use crate::config::Config;
 use crate::database::Database;
@@ -46,5 +46,5 @@ pub(super) async fn run(
         }
     };
     database.for_mirrors().dry_run(mirror, config.mapping.decoder.clone(), &mut messages, &mut print).await?;
-    Ok(summary(samples.len(), failures))
+    Ok(Tally { samples: samples.len(), failures }.report(ROLLED_BACK))
 }

@@ -165,7 +165,7 @@ fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), C
         Some(EventType::Fixed(name)) => {
             let route =
                 mapping.route(Some(name)).map_err(|error| CommandError::Usage(format!("--type: {error}")))?;
-            if !mapping.names(Some(name)) && mapping.routes[route].statements.is_empty() {
+            if !mapping.names(Some(name)) && mapping.routes[route].is_skipped() {
                 output::warn(format!(
                     "warning: only [on.\"*\"] takes the type {name}, and it has no statements"
                 ));

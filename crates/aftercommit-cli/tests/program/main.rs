@@ -129,6 +129,8 @@ mod outbox;
 mod pauses;
 #[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue"))]
 mod pooler;
+#[cfg(feature = "full")]
+mod post;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "kafka", feature = "sqlite"))]
 mod prometheus;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]

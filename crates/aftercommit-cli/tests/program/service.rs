@@ -49,6 +49,10 @@ impl Service {
         Self { process: Background(command.stderr(File::create(&log).unwrap()).spawn().unwrap()), log }
     }
 
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
+    }
+
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }
@@ -71,7 +75,7 @@ impl Service {
 
     /// Shuts down gracefully, and returns the log.
     pub(crate) fn stop(mut self) -> String {
-        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+        self.signal(Signal::TERM);
         assert_eq!(self.process.0.wait().unwrap().code(), Some(0), "{}", self.log());
         self.log()
     }

@@ -132,6 +132,11 @@ async fn start(
 ) -> Result<Running, ConsumerError> {
     check_distinct(&subscriptions)?;
     subscriptions.iter().try_for_each(|subscription| check_failure_storage(&*broker, subscription))?;
+    if consumer.mode.is_verified() && subscriptions.iter().any(Subscription::has_failures_at_broker) {
+        return Err(cannot_verify(
+            "a dead letter at the broker can be lost with its delivery; call Subscription::failures_in_database",
+        ));
+    }
     consumer
         .settings
         .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));
@@ -139,6 +144,9 @@ async fn start(
     consumer.store.check().await?;
     if let Mode::Leased(leasing) = &*consumer.mode {
         leasing.store.check_leases().await?;
+        if let Some(verifier) = &leasing.verifier {
+            verifier.check_verifying().await?;
+        }
     }
     if let Some((retention, store)) = &consumer.retention {
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
@@ -179,6 +187,10 @@ async fn start(
     }
     let running = prepared.into_iter().map(|(worker, maintenance, opened)| worker.spawn(maintenance, opened));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
+}
+
+fn cannot_verify(reason: &str) -> ConsumerError {
+    ConfigError::Invalid { what: "the verified consumer", reason: reason.to_owned() }.into()
 }
 
 fn check_distinct(subscriptions: &[Subscription]) -> Result<(), ConfigError> {
@@ -278,6 +290,12 @@ async fn prepare(
         retention: retention.clone(),
     };
     maintenance.read_first_pause().await?;
+    if mode.is_verified() && !maintenance.has_control_tables {
+        return Err(cannot_verify(
+            "it must be able to pause itself; enable Consumer::operator_control, and grant the privileges on inbox_pauses and \
+             inbox_instances",
+        ));
+    }
     let worker = Worker {
         health: maintenance.health.clone(),
         metrics: maintenance.metrics.clone(),

@@ -119,6 +119,8 @@ impl Worker {
             batch_size: BatchSize::new(settings.max_batch),
             completions,
             shared_completions: Default::default(),
+            verifications: Default::default(),
+            late_record: std::sync::Once::new(),
             calls: Default::default(),
             last_applied: Default::default(),
             early_event: Default::default(),

@@ -16,6 +16,10 @@ impl Mode {
         matches!(self, Self::Leased(_))
     }
 
+    pub(crate) const fn is_verified(&self) -> bool {
+        matches!(self, Self::Leased(Leasing { verifier: Some(_), .. }))
+    }
+
     pub(crate) fn routes(&self) -> Option<Vec<String>> {
         match self {
             Self::Transactional(AnyHandler::Single(handler)) => handler.routes(),

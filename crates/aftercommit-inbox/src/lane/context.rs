@@ -1,6 +1,6 @@
 //! What the tasks of one run share, and the steps of a lane that need no database.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::{
@@ -26,6 +26,7 @@ use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
 use crate::job::{Job, is_retry_copy, unrecorded};
 use crate::lane::shared_completion::SharedCompletions;
+use crate::lane::verified::Verifications;
 use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
@@ -59,6 +60,9 @@ pub(crate) struct Context {
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
     pub(crate) shared_completions: SharedCompletions,
+    pub(crate) verifications: Verifications,
+    /// Warns of the first inbox record that followed its call's success.
+    pub(crate) late_record: Once,
     pub(crate) calls: Calls,
     /// Set by the first early event, because only the handler has the sequence store.
     pub(crate) last_applied: OnceLock<LastApplied>,

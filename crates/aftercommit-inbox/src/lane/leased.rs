@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, Next, StoreError, chain, inert, trace};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tracing::Instrument as _;
 
 use crate::backoff::outage_backoff;
@@ -15,18 +15,21 @@ use crate::failures::stored_rows;
 use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict, unrecorded};
+use crate::lane::verified::is_unverified;
 use crate::lane::{Lane, MAX_OUTAGE_RECHECK};
 use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
 use crate::lease::offload::offload;
-use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld};
+use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld, Throttled};
 use crate::panic::catch;
 use crate::store::{ClaimHeld, is_caused_by};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.
 const MIN_RECHECK: Duration = Duration::from_millis(200);
-const MAX_RECHECK: Duration = Duration::from_secs(1);
+pub(super) const MAX_RECHECK: Duration = Duration::from_secs(1);
+/// How long a lane takes no message after a [`Throttled`] call. It would otherwise move a whole backlog into the retries at once.
+const THROTTLED_DELAY: Duration = Duration::from_secs(1);
 const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
 
 impl Lane {
@@ -78,12 +81,20 @@ impl Lane {
             Acquisition::Done => Err(Verdict::Duplicate),
             Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
             Acquisition::Granted { attempt, taken_from } => {
+                let has_succeeded =
+                    self.mode.is_verified() && taken_from.as_deref().is_some_and(is_unverified);
                 if let Some(holder) = taken_from {
                     tracing::warn!(consumer = %self.context.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
                     self.context.metrics.takeovers.increment(1);
                 }
                 let grant = Grant { key, attempt, duration: self.context.settings.lease, requested_at };
                 self.held = Some(hold(leasing, grant, job));
+                if has_succeeded {
+                    return Err(self.await_record(job, Verdict::Duplicate).await);
+                }
+                if attempt > 1 && self.mode.is_verified() {
+                    self.check_not_paused().await?;
+                }
                 if attempt > 1 { self.check_attempts(job).await } else { Ok(()) }
             }
         }
@@ -195,7 +206,11 @@ impl Lane {
         let call_span = span.clone();
         let result = offload(async move { in_span(&call_span, call).await }).await;
         drop(calling);
-        match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
+        let result = result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error))));
+        if self.mode.is_verified() {
+            return self.settle_verified(job, result.map(|(_, handled)| handled)).await;
+        }
+        match result {
             Ok((completion, shareable)) => {
                 if let Some(held) = &mut self.held {
                     held.shareable = shareable;
@@ -210,7 +225,7 @@ impl Lane {
         }
     }
 
-    async fn after_failed_call(&mut self, job: Job, error: CallError) {
+    pub(super) async fn after_failed_call(&mut self, job: Job, error: CallError) {
         if let (CallError::Interrupted(_), Some(held)) = (&error, &mut self.held) {
             // The external system may still be working on the abandoned request.
             held.cooldown = self.context.settings.lease;
@@ -219,6 +234,7 @@ impl Lane {
             CallError::Failed(failure) => Failed::from(failure),
             CallError::Interrupted(error) => Failed::transient(error),
         };
+        let is_throttled = failed.is_caused_by::<Throttled>();
         let verdict = match failed.class {
             FailureClass::Infrastructure => {
                 // The release may have to wait for the database.
@@ -235,6 +251,10 @@ impl Lane {
             _ => Verdict::Failed(failed),
         };
         self.settle_jobs(vec![(job, verdict)]).await;
+        if is_throttled {
+            self.connection.release().await;
+            self.context.stop.run_until_cancelled(sleep(THROTTLED_DELAY)).await;
+        }
     }
 
     /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
@@ -301,7 +321,7 @@ impl Lane {
     }
 }
 
-fn hold(leasing: &Leasing, grant: Grant, job: &Job) -> Held {
+pub(super) fn hold(leasing: &Leasing, grant: Grant, job: &Job) -> Held {
     let store = Arc::clone(&leasing.store);
     let key = Arc::clone(&grant.key);
     let duration = grant.duration;

@@ -71,6 +71,11 @@ impl Lane {
                     },
                 )
                 .await;
+            // The store has skipped the duplicates.
+            let is_stored = match is_stored {
+                Some(Ok(true)) => self.make_records_durable().await.map(|()| Ok(true)),
+                other => other,
+            };
             if matches!(is_stored, Some(Ok(true))) {
                 self.context.metrics.deferred.increment(records.len() as u64);
                 self.report_appended(&records).await;

@@ -8,20 +8,26 @@ use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::{StoredRow, stored_rows};
 use crate::job::{Failed, Job, Recorded, Verdict, unrecorded};
+use crate::lease::Throttled;
 use crate::metrics::outcome::Outcome;
 use crate::store::{ClaimHeld, Failures, PartlyApplied, is_caused_by};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
+const RECORDED_BY_CALLEE: &str = "the application has committed the inbox record all the same, possibly without the work. A replay skips \
+    the message; if the work is missing, first delete its row from inbox_messages";
 
 impl Lane {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.
     pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
         remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;
+        let has_duplicate = decided.iter().any(|(_, verdict)| matches!(verdict, Verdict::Duplicate));
+        let may_acknowledge = !has_duplicate || self.make_records_durable().await.is_some();
         let mut handled = Vec::with_capacity(decided.len());
         let mut others = Vec::new();
         for (job, verdict) in decided {
             match verdict {
+                Verdict::Duplicate if !may_acknowledge => others.push((job, Ok(Reason::Stopped))),
                 Verdict::Applied => handled.push((job, Outcome::Applied)),
                 Verdict::Rejected => handled.push((job, Outcome::Rejected)),
                 Verdict::Duplicate | Verdict::HandlerDuplicate => handled.push((job, Outcome::Duplicate)),
@@ -74,10 +80,13 @@ impl Lane {
         // Early events of one aggregate can run in several lanes, one of which abandons their stored key. Unless the other rows record
         // their attempts, they run again without a delay.
         let has_spent_attempt = matches!(reason, Reason::Attempt(..));
+        // A redelivery would be skipped as a duplicate, so only this dead letter can show that the work may be missing.
+        let is_only_report = matches!(&reason, Reason::Attempt(failed, _, Recorded::Yes) if failed.broke_transaction)
+            && self.context.storage_for(&job).is_some();
         let is_lost = |delivery: &mut Delivery| {
             let records_attempt =
                 has_spent_attempt && StoredRow::of(delivery).is_some_and(StoredRow::is_leased);
-            delivery.is_lost() && !records_attempt
+            delivery.is_lost() && !records_attempt && !is_only_report
         };
         // The broker redelivers lost deliveries by itself, and their outcome is counted then.
         self.context.metrics.lost(job.deliveries.extract_if(.., is_lost).count());
@@ -115,6 +124,9 @@ impl Lane {
             }
         }
         context.health.record_error(&failed.error);
+        if failed.is_caused_by::<Throttled>() && !failed.broke_transaction {
+            return Some(Reason::Uncounted(failed));
+        }
         if context.settings.breaker.selection.selects(&failed) {
             failed.is_provisional = self.is_source_quiet(job).await;
             let is_counted = self.context.dispatch.update(|scheduler, now| {
@@ -139,9 +151,16 @@ impl Lane {
         let needs_lookup =
             broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. });
         if needs_lookup && let Reason::Attempt(failed, _, recorded) = &mut reason {
-            *recorded = self.connection.call(&job.id, find_record).await?;
+            *recorded = match self.mode.is_verified() {
+                true if self.verify(job).await? => Recorded::Yes,
+                true => Recorded::No,
+                false => self.connection.call(&job.id, find_record).await?,
+            };
             match recorded {
                 Recorded::No => {}
+                Recorded::Yes if self.mode.is_verified() => {
+                    failed.error = format!("{}; {RECORDED_BY_CALLEE}", failed.error);
+                }
                 Recorded::Yes => failed.error = format!("{}; {PARTLY_APPLIED}", failed.error),
                 Recorded::Partly => failed.error = format!("{}; {PartlyApplied}", failed.error),
             }

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
+use super::verifying::AnyVerifyingStore;
 use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
 use crate::erase::{Erased, with_downcast};
 use crate::handler::call::{AnyHandler, HandlerCall, store_failure};
@@ -19,6 +20,8 @@ use crate::store::erased::Call;
 /// The store and the handler of lease mode, without their types.
 pub(crate) struct Leasing {
     pub(crate) store: Arc<dyn AnyLeaseStore>,
+    /// Set if the handler's callee writes the inbox record.
+    pub(crate) verifier: Option<Arc<dyn AnyVerifyingStore>>,
     pub(crate) groups: Acquisitions,
     pub(crate) held: HeldIds,
     pub(crate) handler: Arc<dyn AnyLeaseHandler>,
@@ -30,6 +33,7 @@ impl Leasing {
         let handler = Arc::new(WithStore { store: Arc::clone(&store), handler });
         Self {
             store,
+            verifier: None,
             groups: Groups::default(),
             held: HeldIds::default(),
             handler,

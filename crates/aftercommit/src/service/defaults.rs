@@ -62,7 +62,7 @@ fn warn_of_redundant_bindings(consumer: &ConsumerName, bindings: &[Binding]) {
 }
 
 /// Returns the route that a relay can require for this consumer. Requiring one that the broker does not show would pause it for ever.
-pub(super) async fn verifiable_route(
+pub async fn verifiable_route(
     broker: &dyn Broker,
     subscription: &Subscription,
 ) -> Result<Option<Subscription>, BrokerError> {
@@ -81,8 +81,11 @@ pub(super) fn log_guarantees<S: InboxStore>(
     consumer: &Consumer<S>,
     prunes: bool,
 ) {
-    let effect =
-        if consumer.is_leased() { "calls its handler at least once for" } else { "commits once for" };
+    let effect = match (consumer.is_verified(), consumer.is_leased()) {
+        (true, _) => "verifies that the application commits once for",
+        (false, true) => "calls its handler at least once for",
+        (false, false) => "commits once for",
+    };
     let order = match (subscription.requires_order, subscription.retry.blocks_keys()) {
         (true, _) => "in each key's order, which a retry or dead letter blocks",
         (false, true) => "in each key's order of delivery",

@@ -6,7 +6,7 @@ pub(crate) enum Subject {
     Inbox,
     /// The outbox relay.
     Relay,
-    /// Lease mode.
+    /// Lease mode and HTTP delivery.
     Lease,
     /// A large inbox, and pruning it.
     Retention,
@@ -91,6 +91,8 @@ pub(crate) enum Cell {
     Handlers,
     /// The same with completions that run no user code
     HandlersNoWrite,
+    /// HTTP delivery to a handler of 50 ms, 64 calls at once ÷ plain-post: at least once, and verified
+    Post,
     /// With --rows inbox records ÷ without, also during pruning
     Large,
     /// Peak memory with messages of 10 MB (4 MB on Pulsar and RocketMQ), and with ten times the backlog
@@ -186,7 +188,7 @@ impl Subject {
                 Cell::Search,
                 Cell::Console,
             ],
-            Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite],
+            Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite, Cell::Post],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
         }

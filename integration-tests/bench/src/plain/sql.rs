@@ -4,7 +4,7 @@ pub(super) const TABLE: &str = "CREATE TABLE inbox_messages (\
     processed_at timestamptz NOT NULL DEFAULT now(), \
     PRIMARY KEY (consumer_name, message_id))";
 
-pub(super) const CLAIM: &str =
+pub(crate) const CLAIM: &str =
     "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 /// One statement for any number of ids.
@@ -12,7 +12,7 @@ pub(super) const CLAIMS: &str = "INSERT INTO inbox_messages (consumer_name, mess
     SELECT $1, id FROM unnest($2::text[]) AS given (id) \
     ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id";
 
-pub(super) const EFFECT: &str = "INSERT INTO effects (message_id, body) VALUES ($1, $2)";
+pub(crate) const EFFECT: &str = "INSERT INTO effects (message_id, body) VALUES ($1, $2)";
 
 pub(super) const EFFECTS: &str =
     "INSERT INTO effects (message_id, body) SELECT * FROM unnest($1::text[], $2::bytea[])";

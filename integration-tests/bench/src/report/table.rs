@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The comparisons that help a reader choose, with their labels. All others are regression checks.
-const SHOWN: [(&str, &str); 23] = [
+const SHOWN: [(&str, &str); 25] = [
     ("mirror", "Mirror ÷ Debezium's JDBC sink"),
     ("mirror-cpu", "The same: own CPU time"),
     ("mirror-memory", "The same: peak memory"),
@@ -26,6 +26,8 @@ const SHOWN: [(&str, &str); 23] = [
     ("instances-far-4", "Four instances ÷ one, 10 ms away"),
     ("handlers", "Lease mode with a write at completion ÷ ideal"),
     ("handlers-no-write", "Lease mode without a write ÷ ideal"),
+    ("post-at-least-once", "HTTP delivery, at least once ÷ plain-post"),
+    ("post-verified", "The same, verified"),
     ("bare", "Relay ÷ bare publish"),
     ("router", "Relay ÷ Debezium's outbox router"),
     ("router-cpu", "The same: own CPU time"),

@@ -23,6 +23,7 @@ mod interruptions;
 mod outages;
 mod scheduling;
 mod server;
+mod verified;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -66,6 +67,7 @@ fn main() -> ExitCode {
         ("outages", outages::trials()),
         ("scheduling", scheduling::trials()),
         ("server", server::trials()),
+        ("verified", verified::trials()),
         ("store", suites::store(&store)),
         ("store", suites::sequences(&store, new_broker)),
         ("inbox", suites::inbox(&broker, &inbox_fixture)),

@@ -14,7 +14,11 @@ impl Certificates {
     pub const KEY_PASSWORD: &str = "hunter2-key";
 
     /// Generates them with `openssl` in an existing folder.
-    pub(crate) fn generate(folder: &Path) -> Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// If `openssl` is missing or fails.
+    pub fn generate(folder: &Path) -> Result<Self> {
         let generated = Self(folder.to_owned());
         let openssl = |arguments: &str| {
             let mut openssl = Command::new("openssl");

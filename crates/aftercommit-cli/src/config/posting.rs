@@ -1,0 +1,74 @@
+//! The settings of a config file whose routes `post` their messages.
+
+use std::time::Duration;
+
+use aftercommit_statements::Location;
+
+use crate::args::url::SecretUrl;
+
+/// The library's default in lease mode.
+#[cfg(feature = "config")]
+pub(super) const DEFAULT_LANES: usize = 16;
+
+/// A text that may have secrets and environment variables, with its place in the file. The variables are read only when the endpoint is
+/// needed, because `publish` may lack them.
+pub(super) type Template = (SecretUrl, Location);
+
+#[derive(Debug)]
+#[cfg_attr(not(feature = "http"), expect(dead_code))]
+pub(crate) struct Posting {
+    pub(crate) verifies: bool,
+    pub(crate) lease: Option<Duration>,
+    /// By route. `None` for one that skips its messages.
+    pub(super) targets: Vec<Option<Target>>,
+}
+
+#[derive(Debug)]
+#[cfg_attr(not(feature = "http"), expect(dead_code))]
+pub(super) struct Target {
+    pub(super) url: Template,
+    pub(super) timeout: Option<(Duration, Location)>,
+    pub(super) secrets: Vec<Template>,
+    pub(super) headers: Vec<(String, Template)>,
+}
+
+#[cfg(feature = "http")]
+mod endpoints {
+    use aftercommit::http::Endpoint;
+    use aftercommit_diagnostics::command::CommandError;
+
+    use super::{Duration, Posting, Target};
+    use crate::config::environment::{expand_name, expand_url};
+
+    impl Posting {
+        /// By route.
+        pub(crate) fn endpoints(&self) -> Result<Vec<Option<Endpoint>>, CommandError> {
+            self.targets.iter().map(|target| target.as_ref().map(Target::endpoint).transpose()).collect()
+        }
+
+        /// The longest that the file sets.
+        pub(crate) fn timeout(&self) -> Option<Duration> {
+            self.targets.iter().flatten().filter_map(|target| Some(target.timeout.as_ref()?.0)).max()
+        }
+    }
+
+    impl Target {
+        fn endpoint(&self) -> Result<Endpoint, CommandError> {
+            let (template, at) = &self.url;
+            let url = expand_url(template).map_err(|what| at.error(what))?;
+            let mut endpoint = Endpoint::new(&url).map_err(|error| at.error(error))?;
+            if let Some((timeout, at)) = &self.timeout {
+                endpoint = endpoint.timeout(*timeout).map_err(|error| at.error(error))?;
+            }
+            for (template, at) in &self.secrets {
+                let secret = expand_name(template).map_err(|what| at.error(what))?;
+                endpoint = endpoint.secret(&secret).map_err(|error| at.error(error))?;
+            }
+            for (name, (template, at)) in &self.headers {
+                let value = expand_name(template).map_err(|what| at.error(what))?;
+                endpoint = endpoint.header(name, &value).map_err(|error| at.error(error))?;
+            }
+            Ok(endpoint)
+        }
+    }
+}
