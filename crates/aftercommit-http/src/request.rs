@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use aftercommit_core::cloud_events::attribute_of;
-use aftercommit_core::{ConsumerName, Headers, Message, MessageId, trace};
+use aftercommit_core::{ConsumerName, Headers, Message, trace};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
@@ -56,10 +56,13 @@ pub(crate) fn describe(message: &Message, consumer: &ConsumerName, id: &str) -> 
         headers.set(CONTENT_ENCODING.as_str(), encoding);
     }
     add_trace_context(&mut headers, message);
-    let key = message.key.as_deref().and_then(|key| MessageId::from_bytes(key).ok());
+    // An attribute must be text.
+    let key = message.key.as_deref().map(|key| {
+        std::str::from_utf8(key).map_or_else(|_| format!("hex:{}", hex::encode(key)), str::to_owned)
+    });
     for (name, value) in [
         ("subject", message.aggregate_id.as_deref()),
-        ("partitionkey", key.as_ref().map(MessageId::as_str)),
+        ("partitionkey", key.as_deref()),
         ("schemaversion", message.schema_version.as_deref()),
         ("correlationid", message.correlation_id.as_deref()),
     ] {

@@ -22,6 +22,7 @@ const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
     ("shared transactions", |it, _| it.mode == Mode::SharedTransaction),
     ("a batch handler", |it, _| it.mode == Mode::BatchHandler),
     ("leases", |it, _| it.mode == Mode::Leased),
+    ("verified calls", |it, _| it.is_verified()),
     ("failures at the broker", |it, _| it.storage == Storage::Broker),
     ("failures in the database", |it, _| it.storage == Storage::Database),
     ("blocking keys", |it, _| it.blocking == Blocking::Retries),

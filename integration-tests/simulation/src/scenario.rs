@@ -32,6 +32,9 @@ const NEW_TYPE_EVERY: u64 = 9;
 /// One in this many has its source deleted, if it runs a `Service`.
 const DELETION_EVERY: u64 = 5;
 
+/// One in this many verifies the commits of its lease handler's callee.
+const CALLEE_EVERY: u64 = 3;
+
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
     pub(crate) distribution: Distribution,
@@ -67,6 +70,7 @@ impl Scenario {
         }
         let has_new_type = seed % NEW_TYPE_EVERY == NEW_TYPE_EVERY / 2;
         settings.has_route = !has_new_type;
+        settings.has_callee = seed.is_multiple_of(CALLEE_EVERY);
         let mut faults = faults::schedule(random, end, settings, is_quiet);
         let mut traffic = Traffic::choose(random, end, settings, distribution, &faults, is_quiet);
         traffic.has_new_type = has_new_type;

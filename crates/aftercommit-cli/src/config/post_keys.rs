@@ -48,6 +48,9 @@ fn target(route: &Entry<'_>, common: &Keys<'_>) -> Result<Option<Target>, Comman
     let Some(url) = own("post") else { return Ok(None) };
     let [timeout, secret, headers] =
         std::array::from_fn(|index| own(ENDPOINT_KEYS[index]).or(common[index].as_ref()));
+    if let Some(entry) = secret.filter(|entry| entry.items().is_empty()) {
+        return Err(entry.at.error("expected at least one secret; to send no signature, remove it"));
+    }
     let headers = headers.map(Entry::entries).transpose()?.unwrap_or_default();
     let header = |entry: &Entry<'_>| Ok((entry.name.to_owned(), template(entry)?));
     Ok(Some(Target {
@@ -122,6 +125,7 @@ mod tests {
             ("", &format!("{sql}\ntimeout = '1s'"), "on.b.timeout: only `post"),
             ("verify = false", sql, "verify: only `post"),
             ("secret = 'hunter2'", POST, "c.toml:3: secret: the signing secret is not valid"),
+            ("secret = []", POST, "expected at least one secret"),
             ("timeout = '1h'", POST, "c.toml:3: timeout: the request timeout is not valid"),
             ("lease = '1ms'", POST, "lease: expected 100ms to 24h"),
             ("max_batch = 10", POST, "set `lanes` for concurrency"),

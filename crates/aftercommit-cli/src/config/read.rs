@@ -35,6 +35,43 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
+pub(super) const FILE_KEYS: [&str; 34] = [
+    "consumer",
+    "broker",
+    "source",
+    "bindings",
+    "database",
+    "id",
+    "type",
+    "tombstone",
+    "key",
+    "ordered_keyless",
+    "schema_registry",
+    "max_decompressed_size",
+    "failures",
+    "retry",
+    "blocking_keys",
+    "blocking_dead_letters",
+    "retention",
+    "circuit_breaker",
+    "rate_limit",
+    "lanes",
+    "max_batch",
+    "declare",
+    "migrate",
+    "renamed_from",
+    "confirm_new_consumer",
+    "start_at_new_messages",
+    "ordered",
+    "relay",
+    "verify",
+    "lease",
+    "timeout",
+    "secret",
+    "headers",
+    "on",
+];
+
 pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
     let file = File { name, text };
     let document = file.parse()?;
@@ -77,45 +114,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
             on,
         ],
         mirror,
-    ) = root.keys_with(
-        [
-            "consumer",
-            "broker",
-            "source",
-            "bindings",
-            "database",
-            "id",
-            "type",
-            "tombstone",
-            "key",
-            "ordered_keyless",
-            "schema_registry",
-            "max_decompressed_size",
-            "failures",
-            "retry",
-            "blocking_keys",
-            "blocking_dead_letters",
-            "retention",
-            "circuit_breaker",
-            "rate_limit",
-            "lanes",
-            "max_batch",
-            "declare",
-            "migrate",
-            "renamed_from",
-            "confirm_new_consumer",
-            "start_at_new_messages",
-            "ordered",
-            "relay",
-            "verify",
-            "lease",
-            "timeout",
-            "secret",
-            "headers",
-            "on",
-        ],
-        MIRROR_KEYS,
-    )?;
+    ) = root.keys_with(FILE_KEYS, MIRROR_KEYS)?;
     let consumer = consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?;
     let consumer = name_with(&consumer, ConsumerName::new)?;
     let source = source.ok_or_else(|| root.missing("source", "\"orders\""))?;

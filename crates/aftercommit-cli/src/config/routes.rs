@@ -8,6 +8,7 @@ use aftercommit_statements::Route;
 use aftercommit_statements::{Statement, Syntax};
 
 use super::post_keys::{ENDPOINT_KEYS, refuse_stray};
+use super::read::FILE_KEYS;
 use super::table::{Entry, flag};
 
 /// Without a database, as in `publish`, the statements are not run and may have any syntax.
@@ -57,7 +58,8 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
         return Err(inner.at.error(format!("an event type with a dot needs quotes: {quoted}")));
     }
     let mut event_types = vec![event_type(entry.name).map_err(|what| entry.at.error(what))?];
-    let is_file_key = |inner: &&Entry<'_>| ["verify", "lease", "relay"].contains(&inner.name);
+    let is_file_key =
+        |inner: &&Entry<'_>| FILE_KEYS.contains(&inner.name) && !ENDPOINT_KEYS.contains(&inner.name);
     if let Some(inner) = entry.entries()?.iter().find(is_file_key) {
         return Err(inner.at.error("it applies to the whole file; move it above the first table"));
     }

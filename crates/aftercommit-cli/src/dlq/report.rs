@@ -183,6 +183,9 @@ impl<'a> Report<'a> {
 const fn advice(objection: Objection) -> &'static str {
     match objection {
         Objection::Applied => "already handled (--discard-handled discards it)",
+        Objection::PartlyApplied => {
+            "its inbox record may lack the work (if the work was done, discard it; otherwise delete its row from inbox_messages and replay it)"
+        }
         Objection::Forgotten => {
             "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
         }

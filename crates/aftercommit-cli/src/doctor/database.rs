@@ -46,7 +46,8 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
         let is_recorded = subject.recorded_retentions.iter().any(Option::is_some);
         uses.retention = subject.retention.is_some() || subject.derives_retention() || is_recorded;
     }
-    (uses.skips_outbox, uses.may_be_operator) = (subject.config.is_some(), subject.may_be_operator);
+    uses.skips_outbox = subject.config.as_ref().is_some_and(|config| !config.has_relay);
+    uses.may_be_operator = subject.may_be_operator;
     let mut findings =
         admin.inbox().diagnose().await.map_err(CommandError::context("failed to check the database"))?;
     // Without a server, the settings belong to each connection, and aftercommit sets them.

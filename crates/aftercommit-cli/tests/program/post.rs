@@ -74,6 +74,10 @@ fn responses_decide_and_commits_are_verified(database: Option<String>) {
         "{errors:?}"
     );
 
+    let kept = run(&job, "dlq replay --id alone --discard-handled");
+    assert_prints(&kept, &["its inbox record may lack the work"]);
+    assert_eq!(dead_letters(&job).len(), 2);
+
     // As the guide describes.
     let url = job.database.clone();
     application.deploy(move |id| commit(&url, id));

@@ -120,7 +120,7 @@ impl Worker {
             completions,
             shared_completions: Default::default(),
             verifications: Default::default(),
-            late_record: std::sync::Once::new(),
+            record_warning: std::sync::Once::new(),
             calls: Default::default(),
             last_applied: Default::default(),
             early_event: Default::default(),

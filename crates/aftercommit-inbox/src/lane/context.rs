@@ -61,8 +61,8 @@ pub(crate) struct Context {
     pub(crate) completions: Completions,
     pub(crate) shared_completions: SharedCompletions,
     pub(crate) verifications: Verifications,
-    /// Warns of the first inbox record that followed its call's success.
-    pub(crate) late_record: Once,
+    /// Warns of the first inbox record that a callee wrote late, or although it is not verified.
+    pub(crate) record_warning: Once,
     pub(crate) calls: Calls,
     /// Set by the first early event, because only the handler has the sequence store.
     pub(crate) last_applied: OnceLock<LastApplied>,
@@ -137,16 +137,21 @@ impl Context {
         remaining.filter(|it: &Duration| !it.is_zero() && *it <= self.settings.max_retry_after * 2)
     }
 
+    /// Returns whether the job's success counts for the circuit breaker.
+    pub(super) fn record_success(&self, job: &Job) -> bool {
+        let Some(admission) = job.admission.filter(|_| !self.settings.hooks.is_ignored(&job.message)) else {
+            return false;
+        };
+        self.dispatch.update(|scheduler, now| scheduler.record_success(admission.at, false, now));
+        self.breaker_result.notify_one();
+        true
+    }
+
     /// Acknowledges jobs whose messages have inbox records.
     pub(super) fn acknowledge(&self, jobs: Vec<(Job, Outcome)>) {
-        let success = jobs.iter().find_map(|(job, outcome)| {
-            job.admission
-                .filter(|_| *outcome == Outcome::Applied && !self.settings.hooks.is_ignored(&job.message))
-        });
-        if let Some(admission) = success {
-            self.dispatch.update(|scheduler, now| scheduler.record_success(admission.at, false, now));
-            self.breaker_result.notify_one();
-        } else if let [(job @ Job { admission: Some(_), .. }, _)] = &jobs[..] {
+        let has_success =
+            jobs.iter().any(|(job, outcome)| *outcome == Outcome::Applied && self.record_success(job));
+        if !has_success && let [(job @ Job { admission: Some(_), .. }, _)] = &jobs[..] {
             self.dispatch.update(|scheduler, now| scheduler.record_no_result(job.counter_key(), now));
         }
         let mut actions = Vec::with_capacity(jobs.len());

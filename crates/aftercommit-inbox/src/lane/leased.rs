@@ -30,6 +30,8 @@ const MIN_RECHECK: Duration = Duration::from_millis(200);
 pub(super) const MAX_RECHECK: Duration = Duration::from_secs(1);
 /// How long a lane takes no message after a [`Throttled`] call. It would otherwise move a whole backlog into the retries at once.
 const THROTTLED_DELAY: Duration = Duration::from_secs(1);
+const RECORDED_DURING_CALL: &str = "a message's inbox record was written during its call, so it counts as a duplicate. If the called \
+    application writes the records, verify its commits: remove `verify = false`, or use Consumer::verified";
 const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
 
 impl Lane {
@@ -281,12 +283,27 @@ impl Lane {
                 context
                     .completions
                     .finish(&mut held.stalled, matches!(verdict, Verdict::Applied | Verdict::Rejected));
+                if matches!(verdict, Verdict::Duplicate) {
+                    self.after_record_during_call(job).await;
+                }
                 return None;
             }
         };
         let (job, _) = done.pop()?;
         self.back_off(std::slice::from_ref(&job), backoff).await;
         Some(job)
+    }
+
+    /// Unless the lease was taken over, the callee has probably written the record. Its successes must still close the circuit breaker.
+    async fn after_record_during_call(&mut self, job: &Job) {
+        if self.release_lease().await != Some(true) {
+            return;
+        }
+        let context = &*self.context;
+        context
+            .record_warning
+            .call_once(|| tracing::warn!(consumer = %context.consumer, "{RECORDED_DURING_CALL}"));
+        context.record_success(job);
     }
 
     /// Spends all attempts while the lease is still held, so that no other delivery repeats the call.

@@ -80,9 +80,9 @@ impl Lane {
         // Early events of one aggregate can run in several lanes, one of which abandons their stored key. Unless the other rows record
         // their attempts, they run again without a delay.
         let has_spent_attempt = matches!(reason, Reason::Attempt(..));
-        // A redelivery would be skipped as a duplicate, so only this dead letter can show that the work may be missing.
+        // A redelivery would be skipped as a duplicate, so only this dead letter can show that the callee's work may be missing.
         let is_only_report = matches!(&reason, Reason::Attempt(failed, _, Recorded::Yes) if failed.broke_transaction)
-            && self.context.storage_for(&job).is_some();
+            && self.mode.is_verified();
         let is_lost = |delivery: &mut Delivery| {
             let records_attempt =
                 has_spent_attempt && StoredRow::of(delivery).is_some_and(StoredRow::is_leased);

@@ -84,7 +84,9 @@ impl Lane {
     pub(super) async fn await_record(&mut self, job: &Job, verdict: Verdict) -> Verdict {
         let context = Arc::clone(&self.context);
         if self.look_again(job).await == Some(true) {
-            context.late_record.call_once(|| tracing::warn!(consumer = %context.consumer, "{LATE_RECORD}"));
+            context
+                .record_warning
+                .call_once(|| tracing::warn!(consumer = %context.consumer, "{LATE_RECORD}"));
             return verdict;
         }
         if context.health.pause.is_by_operator() {
@@ -256,7 +258,8 @@ fn pause_reason(job: &Job) -> String {
     format!(
         "the application reported success for message {}, but committed no inbox record within {RECORD_WAIT:?}. It must insert the \
          record into inbox_messages of this database, in the transaction of its work, and commit before it responds. Fix that and run \
-         `aftercommit consumer resume`, which sends the message again; if its work was done, insert its record first",
+         `aftercommit consumer resume`, which sends the messages of `aftercommit inbox list --state unfinished` again; first insert the \
+         record of each whose work was done",
         readable(job.id.as_str(), MAX_FIELD)
     )
 }

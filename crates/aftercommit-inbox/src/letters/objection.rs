@@ -22,6 +22,8 @@ pub enum Objection {
     Overtaken,
     /// It is unknown whether it was [overtaken](Self::Overtaken).
     MaybeOvertaken,
+    /// Its inbox record is no newer than its failure, and so may have been committed without the work. The consumer would skip it.
+    PartlyApplied,
 }
 
 impl Objection {
@@ -35,12 +37,13 @@ impl Objection {
             Self::Blocked => "blocked",
             Self::Overtaken => "overtaken",
             Self::MaybeOvertaken => "maybeOvertaken",
+            Self::PartlyApplied => "partlyApplied",
         }
     }
 
     /// Whether the dead letter may still have to run, so that the later ones of its key wait for it.
     pub(crate) const fn blocks_key(self) -> bool {
-        matches!(self, Self::Forgotten | Self::MaybeOvertaken)
+        matches!(self, Self::Forgotten | Self::MaybeOvertaken | Self::PartlyApplied)
     }
 }
 

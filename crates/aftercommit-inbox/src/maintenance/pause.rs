@@ -68,7 +68,7 @@ impl Maintenance {
         {
             tracing::warn!(
                 consumer = %pause.consumer, reason = %inert(&pause.reason),
-                "an operator has paused the consumer; `aftercommit consumer resume` ends the pause"
+                "the consumer has been paused; `aftercommit consumer resume` ends the pause"
             );
         }
         Ok(())

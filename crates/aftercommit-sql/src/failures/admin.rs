@@ -120,6 +120,15 @@ impl FailureAdmin for Admin {
         Ok(rows::ids(&self.read(&sql).await?))
     }
 
+    async fn partly_applied(&self, handled: &[i64]) -> Result<Vec<i64>, StoreError> {
+        let sql = format!(
+            "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND last_failed_at >= (SELECT processed_at FROM {{messages}} AS m \
+             WHERE m.consumer_name = f.consumer_name AND m.message_id = f.message_id)",
+            list(handled)
+        );
+        Ok(rows::ids(&self.read(&sql).await?))
+    }
+
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         crate::retention::pruned_through(&*self.0, consumer).await
     }

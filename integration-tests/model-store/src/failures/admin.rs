@@ -179,6 +179,17 @@ impl FailureAdmin for Tables {
         self.0.read(READING, handled).await
     }
 
+    async fn partly_applied(&self, handled: &[i64]) -> Result<Vec<i64>, StoreError> {
+        let partly_applied = |db: &Engine| {
+            let rows = handled.iter().filter_map(|id| db.failures.get(id));
+            let earlier = rows.filter_map(|row| {
+                (*db.records.get(&row.message_key()?)? <= row.last_failed_at?).then_some(row.id)
+            });
+            earlier.collect()
+        };
+        self.0.read(READING, partly_applied).await
+    }
+
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         self.0.pruned_through(consumer).await
     }

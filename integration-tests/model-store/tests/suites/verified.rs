@@ -27,6 +27,7 @@ trials!(
     duplicate_is_acknowledged_only_after_a_durable_write,
     throttled_message_spends_no_attempt_and_blocks_no_other,
     throttled_backlog_is_not_sent_at_once,
+    unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed,
     consumer_that_could_not_keep_the_rule_is_refused,
 );
 
@@ -319,6 +320,32 @@ async fn throttled_backlog_is_not_sent_at_once(database: &Database, _: &ModelSto
     let _running = start(consumer, &broker).await;
     sleep(SECOND * 3 / 2).await;
     assert_eq!(application.calls().len(), 4);
+}
+
+async fn unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed(
+    database: &Database,
+    _: &ModelStore,
+) {
+    let broker = broker_with(&subscription(), &["bad-1", "bad-2", "bad-3", "bad-4", "bad-5", "bad-6"]).await;
+    let application = Application::new(database);
+    let handler = lease_fn(move |_, lease: Lease| {
+        let application = application.clone();
+        async move {
+            let id = lease.idempotency_key();
+            if id.starts_with("bad") {
+                return Err(Failure::transient("500"));
+            }
+            application.commit(id).await;
+            Ok(Handled::Applied)
+        }
+    });
+    let _running = start(Consumer::leased(database.connect(4), handler).circuit_breaker(), &broker).await;
+    for id in ["1", "2", "3"] {
+        sleep(SECOND * 2).await;
+        publish(&*broker, &[id]).await;
+    }
+    sleep(SECOND * 2).await;
+    assert!(database.stored_messages().iter().any(|row| row.attempts == 1));
 }
 
 async fn consumer_that_could_not_keep_the_rule_is_refused(database: &Database, _: &ModelStore) {

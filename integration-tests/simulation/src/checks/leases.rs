@@ -28,8 +28,12 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 "its lease was taken from a healthy holder",
             )
         }
+        // A callee needs no lease, because its claim excludes any other.
         Step::Applied
-            if event.instance.is_some_and(|it| view.instances[it].settings.mode == Mode::Leased) =>
+            if event
+                .instance
+                .map(|it| view.instances[it].settings)
+                .is_some_and(|it| it.mode == Mode::Leased && !it.is_verified()) =>
         {
             let grant = message.last_grant();
             Rule::Lease.require(

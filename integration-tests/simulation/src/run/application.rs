@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Failure, Message};
-use aftercommit_inbox::{BatchHandler, Consumer, Handled, Handler, Lease, LeaseHandler, sequenced};
+use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
+use aftercommit_inbox::lease::NoResponse;
+use aftercommit_inbox::{
+    BatchHandler, Consumer, Handled, Handler, InboxStore as _, Lease, LeaseHandler, Session as _, sequenced,
+};
 use aftercommit_model_store::{Connection, ModelStore};
 use async_trait::async_trait;
 
@@ -18,6 +21,9 @@ use crate::scenario::settings::{Mode, RETENTION, Settings};
 use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, number_of};
 
 const MAX_BATCH: usize = 10;
+const CALLEE_BACKOFF: Duration = Duration::from_millis(500);
+/// One in this many messages gets no response after its callee has committed.
+const LOST_RESPONSE_EVERY: usize = 5;
 
 /// What decides the result of a call, on any instance.
 #[derive(Default)]
@@ -52,9 +58,15 @@ pub(super) fn consumer(
     name: &ConsumerName,
     store: ModelStore,
 ) -> Consumer<ModelStore> {
-    let handler =
-        Billing { world: Arc::clone(world), process: Arc::clone(process), has_route: settings.has_route };
+    let callee = settings.is_verified().then(|| world.servers.connect_database(process.instance));
+    let handler = Billing {
+        world: Arc::clone(world),
+        process: Arc::clone(process),
+        has_route: settings.has_route,
+        callee,
+    };
     let mut consumer = match settings.mode {
+        Mode::Leased if settings.is_verified() => Consumer::verified(store, handler),
         Mode::Leased => Consumer::leased(store.write_on_completion(), handler),
         Mode::BatchHandler => Consumer::batch(store, handler),
         _ if settings.is_sequenced => Consumer::new(store.clone(), sequenced(store, name, handler)),
@@ -87,7 +99,7 @@ pub(super) fn consumer(
     // Reading the pause every second is much of the cost of a run.
     let has_pauses = world.scenario.faults.iter().any(|it| it.fault == Fault::Pause);
     let recorder = Arc::clone(&world.recorder);
-    consumer.operator_control(has_pauses).on_dead_letter(move |dead| {
+    consumer.operator_control(has_pauses || settings.is_verified()).on_dead_letter(move |dead| {
         if let Some(number) = dead.message_id.as_ref().and_then(|id| id.parse().ok()) {
             recorder.step(number, Step::DeadLetterReported(dead.class, dead.attempts));
         }
@@ -98,6 +110,8 @@ struct Billing {
     world: Arc<World>,
     process: Arc<Process>,
     has_route: bool,
+    /// The pool of the program that a verified consumer calls.
+    callee: Option<ModelStore>,
 }
 
 /// Records the end of a call, also of one that is dropped.
@@ -167,11 +181,22 @@ impl Billing {
             // Unlike `panic!`, this prints nothing.
             Behaviour::Panics if application.fails(number, 1) => std::panic::resume_unwind(Box::new("a bug")),
             Behaviour::CrashesProcess => CallEnd::Crashed,
+            Behaviour::WriteFails if self.callee.is_some() && application.fails(number, 1) => CallEnd::Failed,
+            Behaviour::BreaksConnection if self.callee.is_some() => CallEnd::Failed,
             _ => CallEnd::Succeeded,
         };
         tokio::time::sleep(scenario.traffic.messages[number].work).await;
+        if let Some((callee, lease)) = self.callee.as_ref().zip(lease).filter(|_| end == CallEnd::Succeeded) {
+            while commit_as_callee(callee, lease).await.is_err() {
+                tokio::time::sleep(CALLEE_BACKOFF).await;
+            }
+        }
         guard.end = end;
+        let loses_response = self.callee.is_some() && number.is_multiple_of(LOST_RESPONSE_EVERY);
         match end {
+            CallEnd::Succeeded if loses_response => {
+                Err(Failure::transient("the connection was reset").with_source(NoResponse::default()))
+            }
             CallEnd::Succeeded => Ok(()),
             CallEnd::NamedDelay => Err(Failure::transient("too many requests").retry_after(NAMED_DELAY)),
             CallEnd::ReportedOutage => Err(Failure::infrastructure("the dependency is unavailable")),
@@ -206,6 +231,16 @@ impl Billing {
         }
         Ok(Handled::Applied)
     }
+}
+
+async fn commit_as_callee(store: &ModelStore, lease: &Lease) -> Result<(), BoxError> {
+    let id = MessageId::new(lease.idempotency_key())?;
+    let mut session = store.open().await?;
+    if session.begin_and_claim(lease.consumer(), &[&id]).await? != [true] {
+        return Ok(session.rollback().await?);
+    }
+    session.connection().write(id.as_str()).await?;
+    Ok(session.prove_and_commit(lease.consumer(), &[&id]).await?)
 }
 
 fn is_copy_of(message: &Message, original: &Message) -> bool {
@@ -272,9 +307,9 @@ impl LeaseHandler<ModelStore> for Billing {
 
     fn result_without_writes(&self, (): &(), message: &Message) -> Option<Handled> {
         match self.identify(message).ok()? {
-            (_, Behaviour::WriteFails | Behaviour::BreaksConnection) => None,
+            (_, Behaviour::WriteFails | Behaviour::BreaksConnection) if self.callee.is_none() => None,
             // Some good messages keep their own transactions too.
-            (number, _) if number.is_multiple_of(4) => None,
+            (number, _) if number.is_multiple_of(4) && self.callee.is_none() => None,
             (_, Behaviour::Rejected) => Some(Handled::Rejected),
             _ => Some(Handled::Applied),
         }

@@ -52,6 +52,8 @@ pub(crate) struct Settings {
     pub(crate) is_renamed: bool,
     /// Whether the handler has a route for the [new event type](super::traffic::NEW_TYPE).
     pub(crate) has_route: bool,
+    /// Whether a lease handler's callee can write the inbox record.
+    pub(crate) has_callee: bool,
     /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then what it is expected to choose.
     pub(crate) is_service: bool,
 }
@@ -75,6 +77,7 @@ impl Settings {
                 is_sequenced: random.random_bool(0.3),
                 is_renamed: false,
                 has_route: true,
+                has_callee: false,
                 is_service: false,
             };
             if settings.is_valid() {
@@ -98,8 +101,14 @@ impl Settings {
             is_sequenced: false,
             is_renamed: false,
             has_route: true,
+            has_callee: false,
             is_service: true,
         }
+    }
+
+    /// That needs failures in the database, so a deployment that moves them also changes this.
+    pub(crate) fn is_verified(self) -> bool {
+        self.has_callee && self.mode == Mode::Leased && self.storage == Storage::Database
     }
 
     pub(crate) fn is_ordered_service(self) -> bool {
@@ -174,6 +183,7 @@ impl std::fmt::Display for Settings {
         self.rate_limit.map_or(Ok(()), |limit| write!(f, " rate_limit={limit}/s"))?;
         let flags = [
             (self.is_service, "service"),
+            (self.is_verified(), "verified"),
             (self.has_breaker, "breaker"),
             (self.has_retention, "retention"),
             (self.derives_key, "derived_key"),

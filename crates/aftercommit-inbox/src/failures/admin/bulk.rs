@@ -155,7 +155,10 @@ impl Run<'_> {
         }
         let StoredFailures { store, retention } = self.failures;
         let rows = Vec::from_iter(batch.iter().map(|entry| entry.row));
-        let handled: BTreeSet<_> = store.handled(&rows).await?.into_iter().collect();
+        let handled = store.handled(&rows).await?;
+        let partly_applied =
+            if handled.is_empty() { Vec::new() } else { store.partly_applied(&handled).await? };
+        let [handled, partly_applied] = [handled, partly_applied].map(BTreeSet::from_iter);
         let mut pruned: BTreeMap<_, _> =
             batch.iter().map(|entry| (entry.letter.consumer.as_deref(), None)).collect();
         for (consumer, through) in &mut pruned {
@@ -164,6 +167,9 @@ impl Run<'_> {
             }
         }
         let objections = batch.iter().map(|FailureEntry { row, letter, .. }| {
+            if partly_applied.contains(row) {
+                return Some(Objection::PartlyApplied);
+            }
             objection::of_inbox(
                 letter,
                 handled.contains(row),

@@ -79,6 +79,12 @@ pub trait FailureAdmin: Send + Sync {
     /// Returns those of the rows that are dead and whose message has an inbox record.
     async fn handled(&self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
 
+    /// Returns those of the [handled](Self::handled) rows whose record is no newer than their last failure. Default: none.
+    async fn partly_applied(&self, handled: &[i64]) -> Result<Vec<i64>, StoreError> {
+        let _ = handled;
+        Ok(Vec::new())
+    }
+
     /// As [`InboxStore::pruned_through`](crate::InboxStore::pruned_through).
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError>;
 
