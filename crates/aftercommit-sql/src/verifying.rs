@@ -1,5 +1,6 @@
 //! `VerifyingStore` for every database.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
@@ -9,19 +10,34 @@ use async_trait::async_trait;
 use crate::executor::{Database as _, Durability, Executor, UPSERT};
 use crate::lease::complete_all;
 
-async fn finish(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<(), StoreError> {
-    const CALL: &str = "confirming that the application's inbox records are durable";
-    // A commit is synced only if it has written, and no token may hold its lease any more.
+/// A commit is synced only if it has written, and no token may hold its lease any more.
+fn own_write() -> String {
     let id = uuid::Uuid::new_v4();
-    let mut sql = format!(
+    format!(
         "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
          DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'"
-    );
-    if !keys.is_empty() {
-        sql = format!("{sql}; {}", complete_all(db.dialect(), keys));
-    }
-    db.write(CALL, &sql, &[]).await?;
+    )
+}
+
+async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
+    const CALL: &str = "confirming that the application's inbox records are durable";
+    db.write(CALL, sql, &[]).await?;
     db.commit(CALL, Durability::Full).await
+}
+
+async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, StoreError> {
+    let Some(first) = keys.first() else { return Ok(Vec::new()) };
+    let dialect = db.dialect();
+    let messages = dialect.of_messages(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
+    let sql =
+        format!("SELECT message_id FROM {{messages}} WHERE {messages} AND {} IS NOT NULL", dialect.record());
+    let rows = db.read("looking up the application's inbox records", &sql, &[]).await?;
+    let found = HashSet::<&str>::from_iter(rows.iter().filter_map(|row| row.text(0)));
+    let recorded = Vec::from_iter(keys.iter().copied().filter(|key| found.contains(key.id.as_str())));
+    if !recorded.is_empty() {
+        sync(db, &format!("{}; {}", own_write(), complete_all(dialect, &recorded))).await?;
+    }
+    Ok(keys.iter().map(|key| found.contains(key.id.as_str())).collect())
 }
 
 async fn replace_token(
@@ -49,12 +65,16 @@ macro_rules! verifying_store {
                 self.require("{pauses}", UPSERT).await
             }
 
-            async fn finish_verified(
+            async fn verify_records(
                 &self,
                 session: &mut Self::Session,
                 keys: &[&LeaseKey],
-            ) -> Result<(), StoreError> {
-                finish(session, keys).await
+            ) -> Result<Vec<bool>, StoreError> {
+                verify(session, keys).await
+            }
+
+            async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
+                sync(session, &own_write()).await
             }
 
             async fn replace_token(

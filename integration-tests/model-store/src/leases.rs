@@ -140,15 +140,29 @@ impl VerifyingStore for ModelStore {
         self.check_tables().await
     }
 
-    async fn finish_verified(
+    async fn verify_records(
         &self,
         session: &mut ModelSession,
         keys: &[&LeaseKey],
-    ) -> Result<(), StoreError> {
+    ) -> Result<Vec<bool>, StoreError> {
         let holders = Vec::from_iter(keys.iter().copied().map(holder));
-        let finish =
-            move |db: &mut Engine| holders.iter().try_for_each(|holder| complete(db, holder).map(drop));
-        session.autocommit("finishing verified leases", finish).await
+        let verify = move |db: &mut Engine| {
+            let mut found = Vec::new();
+            for holder in &holders {
+                let is_recorded = db.records.contains(&holder.0);
+                if is_recorded {
+                    // A lease that was taken over stays.
+                    let _ = complete(db, holder)?;
+                }
+                found.push(is_recorded);
+            }
+            Ok(found)
+        };
+        session.autocommit("syncing verified records", verify).await
+    }
+
+    async fn sync_records(&self, session: &mut ModelSession) -> Result<(), StoreError> {
+        session.autocommit("syncing verified records", |_| Ok(())).await
     }
 
     async fn replace_token(

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::{ConsumerName, Failure, FailureClass, StoreError, backoff, chain, inert};
+use aftercommit_core::{Failure, FailureClass, StoreError, backoff, chain, inert};
 use tokio::time::{Instant, sleep};
 
 use super::Lane;
@@ -27,7 +27,6 @@ use crate::lease::group::{Group, Groups};
 use crate::lease::heartbeat::Grant;
 use crate::lease::verifying::AnyVerifyingStore;
 use crate::lease::{LeaseKey, Leasing, NoResponse};
-use crate::store::erased::AnySession;
 
 /// How long a record may follow its successful call.
 const RECORD_WAIT: Duration = Duration::from_secs(10);
@@ -191,9 +190,7 @@ impl Lane {
         }
         let recorded = self
             .connection
-            .call(&(store, [&*key]), |session, consumer, (store, keys)| {
-                Box::pin(verify_all(session, consumer, *store, keys))
-            })
+            .call(&(store, [&*key]), |session, _, (store, keys)| store.verify_records(session, keys))
             .await?;
         Some(recorded == [true])
     }
@@ -209,9 +206,7 @@ impl Lane {
         let keys = Vec::from_iter(group.close().into_iter().map(Arc::as_ref));
         let recorded = self
             .connection
-            .call_once(&(store, keys), |session, consumer, (store, keys)| {
-                Box::pin(verify_all(session, consumer, *store, keys))
-            })
+            .call_once(&(store, keys), |session, _, (store, keys)| store.verify_records(session, keys))
             .await?;
         let size = recorded.iter().filter(|is_recorded| **is_recorded).count();
         if size > 0 {
@@ -225,33 +220,13 @@ impl Lane {
     pub(super) async fn make_records_durable(&mut self) -> Option<()> {
         let mode = Arc::clone(&self.mode);
         let Some((_, store)) = verifier(&mode) else { return Some(()) };
-        self.connection.call(&store, |session, _, store| store.finish_verified(session, &[])).await
+        self.connection.call(&store, |session, _, store| store.sync_records(session)).await
     }
 }
 
 fn verifier(mode: &Mode) -> Option<(&Leasing, &dyn AnyVerifyingStore)> {
     let Mode::Leased(leasing) = mode else { return None };
     Some((leasing, leasing.verifier.as_deref()?))
-}
-
-/// Returns whether each key's message has a record.
-async fn verify_all(
-    session: &mut dyn AnySession,
-    consumer: &ConsumerName,
-    store: &dyn AnyVerifyingStore,
-    keys: &[&LeaseKey],
-) -> Result<Vec<bool>, StoreError> {
-    let mut ids = Vec::from_iter(keys.iter().map(|key| &key.id));
-    ids.sort_unstable();
-    ids.dedup();
-    let found = session.has_records(consumer, &ids).await?;
-    let is_recorded =
-        |key: &LeaseKey| ids.binary_search(&&key.id).is_ok_and(|at| found.get(at) == Some(&true));
-    let recorded = Vec::from_iter(keys.iter().copied().filter(|key| is_recorded(key)));
-    if !recorded.is_empty() {
-        store.finish_verified(session, &recorded).await?;
-    }
-    Ok(keys.iter().map(|key| is_recorded(key)).collect())
 }
 
 fn pause_reason(job: &Job) -> String {

@@ -1,4 +1,4 @@
-//! Group commit of acquisitions and completions.
+//! Group commit of acquisitions, completions and verifications.
 //!
 //! The first lane with a request leads a group, and others join while the previous group commits. So groups grow with the load,
 //! and an idle consumer waits for nothing.
@@ -16,10 +16,10 @@ use crate::panic::lock;
 /// The longest wait for the previous group, which may itself wait for a row lock.
 const MAX_WAIT: Duration = Duration::from_millis(50);
 
-/// How much longer a group stays open under load. Planning and committing cost far more than another member.
+/// How much longer a group stays open while connections are scarce. Planning and committing cost far more than another member.
 const LINGER: Duration = Duration::from_millis(2);
 
-/// How often a group may [linger again](Group::grow).
+/// How often a group may [linger](Group::grow).
 const MAX_LINGERS: usize = 8;
 
 /// When the lease was requested, and the result.
@@ -68,12 +68,7 @@ impl<Q, R> Groups<Q, R> {
 
     /// Waits for the previous group. The next one waits until the result is dropped.
     pub(crate) async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        if let Ok(turn) = self.committing.try_lock() {
-            return Some(turn);
-        }
-        let turn = tokio::time::timeout(MAX_WAIT, self.committing.lock()).await.ok();
-        tokio::time::sleep(LINGER).await;
-        turn
+        tokio::time::timeout(MAX_WAIT, self.committing.lock()).await.ok()
     }
 }
 
@@ -135,7 +130,7 @@ mod tests {
         let blocked = groups.turn().await;
         assert!(blocked.is_some() && start.elapsed().is_zero());
         assert!(groups.turn().await.is_none());
-        assert_eq!(start.elapsed(), MAX_WAIT + LINGER);
+        assert_eq!(start.elapsed(), MAX_WAIT);
     }
 
     #[tokio::test(start_paused = true)]

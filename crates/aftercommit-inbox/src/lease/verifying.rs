@@ -22,21 +22,30 @@ pub trait VerifyingStore: LeaseStore {
     /// Cancel safe: nothing is changed.
     async fn check_verifying(&self) -> Result<(), StoreError>;
 
-    /// Clears those leases of one consumer that their tokens still hold, after their messages' inbox records were found.
+    /// Returns, for each key of one consumer, whether its message has an inbox record. It does not wait for an open transaction's claim.
     ///
-    /// The other program may commit asynchronously. So this always commits a durable write, even without keys: logs are written in
-    /// order, and every record that was visible before the call is then durable too.
+    /// If it finds any, it clears those of their leases that the tokens still hold, and [syncs](Self::sync_records) the records.
+    ///
+    /// # Errors
+    /// [`StoreError`]: discard the session.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn verify_records(
+        &self,
+        session: &mut Self::Session,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError>;
+
+    /// Commits a durable write, because the other program may commit asynchronously. Logs are written in order, so every record that was
+    /// visible before the call is then durable too.
     ///
     /// # Errors
     /// [`StoreError`]: the records may not be durable. Discard the session.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::Session).
-    async fn finish_verified(
-        &self,
-        session: &mut Self::Session,
-        keys: &[&LeaseKey],
-    ) -> Result<(), StoreError>;
+    async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError>;
 
     /// If the key holds its lease, atomically passes that to `token` for `duration`. It is no further attempt.
     ///
@@ -58,8 +67,11 @@ erased_trait! {
     /// A [`VerifyingStore`] without its types.
     trait AnyVerifyingStore: Send + Sync;
     impl<S: VerifyingStore> for S {
-        fn finish_verified<'a>(&'a self, session: &'a mut Erased, keys: &'a [&'a LeaseKey]) -> Call<'a, ()> {
-            with_downcast(session, |session| VerifyingStore::finish_verified(self, session, keys))
+        fn verify_records<'a>(&'a self, session: &'a mut Erased, keys: &'a [&'a LeaseKey]) -> Call<'a, Vec<bool>> {
+            with_downcast(session, |session| VerifyingStore::verify_records(self, session, keys))
+        }
+        fn sync_records<'a>(&'a self, session: &'a mut Erased) -> Call<'a, ()> {
+            with_downcast(session, |session| VerifyingStore::sync_records(self, session))
         }
         fn replace_token<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, token: &'a str, duration: Duration)
             -> Call<'a, ()> {

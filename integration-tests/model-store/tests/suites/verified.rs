@@ -279,7 +279,7 @@ async fn duplicate_is_acknowledged_only_after_a_durable_write(database: &Databas
     let application = Application::new(database);
     application.commit("earlier").await;
     database.set_interceptor(|statement| {
-        let is_confirmation = statement.name == "finishing verified leases";
+        let is_confirmation = statement.name == "syncing verified records";
         Reply { latency: if is_confirmation { SECOND * 10 } else { Duration::ZERO }, loss: None }
     });
     let running = start(application.consumer(database.connect(4), correct), &broker).await;
