@@ -1,18 +1,17 @@
 //! The HTTP client. It speaks HTTP/1.1, follows no redirect and uses no proxy.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConfigError};
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::time::{Instant, timeout, timeout_at};
 use tower_service::Service as _;
+
+use crate::transport::{self, Transport};
 
 /// Includes the name lookup and the TLS handshake.
 const MAX_CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -44,13 +43,12 @@ impl Client {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        let builder = HttpsConnectorBuilder::new().with_tls_config(tls_config(uses_tls)?);
-        Ok(Self::with(builder.https_or_http().enable_http1().wrap_connector(tcp), timeout))
+        Ok(Self::with(transport::over(tcp, uses_tls)?, timeout))
     }
 
-    fn with(https: HttpsConnector<HttpConnector>, timeout: Duration) -> Self {
+    fn with(transport: Transport, timeout: Duration) -> Self {
         // Shorter than the request's, so that a server which accepts no connection is not taken for a slow one.
-        let connector = Connector { https, timeout: MAX_CONNECT_TIME.min(timeout / 2) };
+        let connector = Connector { transport, timeout: MAX_CONNECT_TIME.min(timeout / 2) };
         let pool = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
@@ -59,7 +57,7 @@ impl Client {
     }
 
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
-        Self::with(self.connector.https, timeout)
+        Self::with(self.connector.transport, timeout)
     }
 
     pub(crate) async fn connect(&self, uri: Uri) -> Result<(), BoxError> {
@@ -86,44 +84,33 @@ impl Client {
     }
 }
 
-fn tls_config(uses_tls: bool) -> Result<ClientConfig, ConfigError> {
-    let invalid = |reason| ConfigError::Invalid { what: "the TLS configuration", reason };
-    let mut roots = RootCertStore::empty();
-    if uses_tls {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        if roots.is_empty() {
-            let reason =
-                "no root certificate was found; install the system's, or set SSL_CERT_FILE to a PEM file";
-            return Err(invalid(reason.to_owned()));
-        }
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder =
-        builder.with_safe_default_protocol_versions().map_err(|error| invalid(error.to_string()))?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
 /// Limits the whole of connecting. hyper's own timeout covers only the TCP handshake.
 #[derive(Clone)]
 struct Connector {
-    https: HttpsConnector<HttpConnector>,
+    transport: Transport,
     timeout: Duration,
 }
 
 impl tower_service::Service<Uri> for Connector {
-    type Response = <HttpsConnector<HttpConnector> as tower_service::Service<Uri>>::Response;
+    type Response = <Transport as tower_service::Service<Uri>>::Response;
     type Error = BoxError;
     type Future = aftercommit_core::BoxFuture<'static, Result<Self::Response, BoxError>>;
 
     fn poll_ready(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), BoxError>> {
-        self.https.poll_ready(context)
+        self.transport.poll_ready(context).map_err(into_box)
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let limit = self.timeout;
-        let connecting = self.https.call(uri);
+        let connecting = self.transport.call(uri);
         Box::pin(async move {
-            timeout(limit, connecting).await.map_err(|_| format!("no connection within {limit:?}"))?
+            let connected = timeout(limit, connecting).await;
+            connected.map_err(|_| format!("no connection within {limit:?}"))?.map_err(into_box)
         })
     }
+}
+
+/// The transport's error is already boxed if it has TLS.
+fn into_box(error: impl Into<BoxError>) -> BoxError {
+    error.into()
 }

@@ -43,10 +43,10 @@ pub struct Endpoint {
 impl Endpoint {
     /// Takes an `http` or `https` URL. Its `user:password@` is sent as basic authentication.
     ///
-    /// TLS trusts the system's root certificates, or those that `SSL_CERT_FILE` or `SSL_CERT_DIR` names.
+    /// TLS needs the feature `tls`, which the facade calls `http-tls`. It trusts the system's root certificates, or those that `SSL_CERT_FILE` or `SSL_CERT_DIR` names.
     ///
     /// # Errors
-    /// [`ConfigError`] if the URL is invalid, or there is no root certificate. It does not quote the URL.
+    /// [`ConfigError`] if the URL is invalid, or needs TLS that is not available. It does not quote the URL.
     pub fn new(url: &str) -> Result<Self, ConfigError> {
         let invalid = |cause: &dyn fmt::Display| ConfigError::Invalid {
             what: "the endpoint's URL",

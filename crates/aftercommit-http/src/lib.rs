@@ -33,5 +33,6 @@ mod redact;
 mod request;
 mod response;
 mod signature;
+mod transport;
 
 pub use endpoint::Endpoint;

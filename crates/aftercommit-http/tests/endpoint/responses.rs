@@ -64,6 +64,13 @@ async fn request_without_a_response_may_have_taken_effect() {
     }
 }
 
+#[cfg(not(feature = "tls"))]
+#[test]
+fn https_is_refused_without_tls() {
+    assert!(Endpoint::new("https://localhost").unwrap_err().to_string().contains("http-tls"));
+}
+
+#[cfg(feature = "tls")]
 #[tokio::test]
 async fn refused_connection_and_failed_handshake_are_outages() {
     // Bound, so that no other test takes the port, but not listening.
