@@ -29,7 +29,7 @@ pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub use router::{LeaseRouter, RouteOutput};
 pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
-pub use verifying::{NoResponse, Throttled, VerifyingStore};
+pub use verifying::{NoResponse, RECORD_WAIT, Throttled, VerifyingStore};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]

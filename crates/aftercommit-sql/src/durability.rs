@@ -89,6 +89,15 @@ impl Accepted {
     }
 }
 
+/// Statements that write but change nothing, because a commit is synced only if it has written.
+pub(crate) fn own_write() -> String {
+    let id = uuid::Uuid::new_v4();
+    format!(
+        "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
+         DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'"
+    )
+}
+
 pub(crate) fn describe<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> String {
     Vec::from_iter(findings.into_iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.fix())))
         .join("; ")

@@ -7,17 +7,9 @@ use aftercommit_core::StoreError;
 use aftercommit_inbox::lease::{LeaseKey, VerifyingStore};
 use async_trait::async_trait;
 
+use crate::durability::own_write;
 use crate::executor::{Database as _, Durability, Executor, UPSERT};
 use crate::lease::complete_all;
-
-/// A commit is synced only if it has written, and no token may hold its lease any more.
-fn own_write() -> String {
-    let id = uuid::Uuid::new_v4();
-    format!(
-        "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
-         DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'"
-    )
-}
 
 async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
     const CALL: &str = "confirming that the application's inbox records are durable";
@@ -28,9 +20,7 @@ async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
 async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, StoreError> {
     let Some(first) = keys.first() else { return Ok(Vec::new()) };
     let dialect = db.dialect();
-    let messages = dialect.of_messages(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
-    let sql =
-        format!("SELECT message_id FROM {{messages}} WHERE {messages} AND {} IS NOT NULL", dialect.record());
+    let sql = dialect.select_recorded(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
     let rows = db.read("looking up the application's inbox records", &sql, &[]).await?;
     let found = HashSet::<&str>::from_iter(rows.iter().filter_map(|row| row.text(0)));
     let recorded = Vec::from_iter(keys.iter().copied().filter(|key| found.contains(key.id.as_str())));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use aftercommit::core::dead_letter::readable;
 use aftercommit::core::{ConsumerName, MessageId};
 use aftercommit::http::Endpoint;
-use aftercommit::inbox::lease::{NoResponse, Throttled};
+use aftercommit::inbox::lease::{NoResponse, RECORD_WAIT, Throttled};
 use aftercommit::inbox::{InboxStore as _, Session as _};
 use aftercommit::{FailureClass, Message};
 use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
@@ -19,9 +19,10 @@ use crate::database::{Database, with_store};
 use crate::output;
 use crate::table::MAX_CELL;
 
-/// As the consumer waits.
-const RECORD_WAIT: Duration = Duration::from_secs(10);
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Stands for an id that only the broker can supply, such as a position.
+const UNKNOWN_ID: &str = "ID-FROM-THE-BROKER";
 
 const NO_RECORD: &str = "pausing the consumer: the application reported success, but committed no inbox record; it must insert that \
     into inbox_messages of this database, in the transaction of its work";
@@ -43,9 +44,12 @@ pub(super) async fn run(
     }
     let apply = async |tried: Tried<'_>| {
         let Some(endpoint) = &endpoints[tried.route] else { return Ok(Ok(())) };
-        // A sample's own id could make a real message a duplicate.
-        let new_id = MessageId::new(format!("try-{}", uuid::Uuid::new_v4()));
-        let id = tried.id.filter(|_| !args.send).cloned().map_or(new_id, Ok);
+        let id = match tried.id {
+            // A sample's own id could make a real message a duplicate.
+            _ if args.send => MessageId::new(format!("try-{}", uuid::Uuid::new_v4())),
+            Some(id) => Ok(id.clone()),
+            None => MessageId::new(UNKNOWN_ID),
+        };
         let id = id.map_err(|error| CommandError::new(error, None))?;
         output::out(format!("  POST {endpoint}"));
         for (name, value) in endpoint.preview(tried.message, consumer, id.as_str()) {

@@ -26,10 +26,8 @@ use crate::job::{Failed, Job, Verdict};
 use crate::lease::group::{Group, Groups};
 use crate::lease::heartbeat::Grant;
 use crate::lease::verifying::AnyVerifyingStore;
-use crate::lease::{LeaseKey, Leasing, NoResponse};
+use crate::lease::{LeaseKey, Leasing, NoResponse, RECORD_WAIT};
 
-/// How long a record may follow its successful call.
-const RECORD_WAIT: Duration = Duration::from_secs(10);
 const FIRST_LOOKUP_DELAY: Duration = Duration::from_millis(5);
 const MAX_LOOKUP_DELAY: Duration = Duration::from_millis(500);
 

@@ -10,6 +10,9 @@ use crate::erase::{Erased, with_downcast};
 use crate::store::StoreError;
 use crate::store::erased::Call;
 
+/// How long an inbox record may follow its successful call.
+pub const RECORD_WAIT: Duration = Duration::from_secs(10);
+
 /// A database whose inbox records another program may write; see [`Consumer::verified`](crate::Consumer::verified).
 #[async_trait]
 pub trait VerifyingStore: LeaseStore {

@@ -7,6 +7,7 @@ use aftercommit_inbox::{Fault, StoreError};
 use super::fault;
 use super::session::MySqlSession;
 use super::statements::COMMIT;
+use crate::durability::own_write;
 use crate::session::Phase;
 
 pub(super) const INTERRUPTED: &str = "a wait for the semisynchronous replica was interrupted, so the commit may not be confirmed; restore \
@@ -49,12 +50,8 @@ impl MySqlSession {
     pub(super) async fn confirm_duplicate(&mut self) -> Result<(), StoreError> {
         const CALL: &str = "confirming that an inbox record is durable";
         self.phase.expect(&[Phase::Idle], CALL)?;
-        let (id, [before, after]) = (rand::random::<u64>(), detect_interruption());
-        let sql = format!(
-            "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
-             DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'; {}; {before}; {COMMIT}; {after}",
-            self.shared.sql.require_durable
-        );
+        let [before, after] = detect_interruption();
+        let sql = format!("{}; {}; {before}; {COMMIT}; {after}", own_write(), self.shared.sql.require_durable);
         // The message is not at fault, whatever the error.
         let result = match self.try_script(&sql).await {
             Ok(rows) if rows.is_empty() => Ok(()),

@@ -219,10 +219,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let rows = DIALECT.of_messages(consumer, ids);
-        let record = DIALECT.record();
-        let sql = format!("SELECT message_id FROM {{messages}} WHERE {rows} AND {record} IS NOT NULL");
-        let found = self.script("looking up inbox records", &sql).await?;
+        let found = self.script("looking up inbox records", &DIALECT.select_recorded(consumer, ids)).await?;
         if !found.is_empty() {
             self.confirm_duplicate().await?;
         }
