@@ -165,6 +165,7 @@ Examples:
   aftercommit migrate --database mysql://app@localhost/shop
   aftercommit migrate --database sqlite:inventory.db
   aftercommit migrate --config stock.toml
+  aftercommit migrate --broker postgres://app@localhost/shop
   aftercommit migrate --print postgres > migrations/0002_aftercommit.sql";
 
 #[derive(Debug, clap::Args)]
@@ -172,8 +173,12 @@ Examples:
 pub(crate) struct MigrateArgs {
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-    /// Print this kind of database's SQL for `sqlx migrate` or Flyway, without connecting. `mysql` is also for MariaDB
-    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite"], conflicts_with_all = ["database", "config"])]
+    /// URL of a broker in PostgreSQL, whose tables to create too (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
+    #[arg(long, value_name = "URL")]
+    pub(crate) broker: Option<url::SecretUrl>,
+    /// Print this kind of database's SQL for `sqlx migrate` or Flyway, without connecting. `mysql` is also for MariaDB, and `pgqueue`
+    /// is the broker in PostgreSQL
+    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite", "pgqueue"], conflicts_with_all = ["broker", "database", "config"])]
     pub(crate) print: Option<String>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,

@@ -25,9 +25,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::Subscription;
 use aftercommit::core::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
+use aftercommit::{PRODUCTS, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use aftercommit_mirror::Mirror;
@@ -43,10 +43,13 @@ const DEFAULT_LANES: usize = 4;
 pub(crate) struct Config {
     /// The URLs are expanded only when they are needed, because `publish` may lack the database's secrets.
     broker: Option<(SecretUrl, Location)>,
+    previous_broker: Option<(SecretUrl, Location)>,
     database: Option<(SecretUrl, Location)>,
     schema_registry: Option<(SecretUrl, Location)>,
     /// At least one. They share their consumer, retry delays and failure storage.
     pub(crate) subscriptions: Vec<Subscription>,
+    /// Whether the file has no `failures` key.
+    has_default_failures: bool,
     /// By source. The other sources use the mapping's routes.
     pub(crate) mirrors: BTreeMap<String, Mirror>,
     pub(crate) mapping: Mapping,
@@ -73,7 +76,27 @@ impl Config {
         let bytes = bytes.map_err(|error| {
             CommandError::Usage(format!("failed to read the config file {file}: {error}"))
         })?;
-        Self::parse(&file, &bytes, database)
+        let mut config = Self::parse(&file, &bytes, database)?;
+        // Only a command that needs the URL reports what is wrong with it.
+        let template = config.broker.as_ref().map(|(template, _)| template.to_string());
+        if let Some(url) = broker_url(None, Some(&config)).ok().flatten().or(template) {
+            config.adapt_to_broker(&url);
+        }
+        Ok(config)
+    }
+
+    /// Whether the file's `broker` begins like a PostgreSQL URL, although its variables may be missing.
+    pub(crate) fn has_broker_in_postgres(&self) -> bool {
+        self.broker.as_ref().is_some_and(|(template, _)| template.starts_with("postgres"))
+    }
+
+    /// On a broker that cannot keep failures, they default to the database.
+    pub(crate) fn adapt_to_broker(&mut self, url: &str) {
+        let scheme = url.split(':').next().unwrap_or_default();
+        let needs_database = PRODUCTS.iter().any(|it| it.schemes.contains(&scheme) && !it.keeps_failures);
+        if needs_database && self.has_default_failures {
+            self.subscriptions.iter_mut().for_each(|it| it.failures = FailureStorage::Database);
+        }
     }
 
     pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CommandError> {
@@ -95,6 +118,7 @@ impl Config {
     pub(crate) fn url_template(&self, setting: UrlSetting) -> Option<&(SecretUrl, Location)> {
         match setting {
             url::BROKER => self.broker.as_ref(),
+            url::PREVIOUS_BROKER => self.previous_broker.as_ref(),
             url::DATABASE => self.database.as_ref(),
             _ => None,
         }

@@ -1,8 +1,9 @@
 //! The `consume` command.
 
+mod broker_move;
 mod dry_run;
 mod order;
-#[cfg(feature = "http")]
+#[cfg_attr(not(feature = "http"), path = "consume/no_post.rs")]
 mod post;
 mod progress;
 mod relay;
@@ -18,14 +19,16 @@ use aftercommit::ConsumerError;
 use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::{Fault, Signal};
 use aftercommit::inbox::InboxStore as _;
+use aftercommit_diagnostics::check_broker_url;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, StatementStore as _};
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
+use self::post::Posts;
 use self::start::Started;
-use crate::args::ConsumeArgs;
-use crate::config::{Config, broker_url, missing_url, required_database_url};
+use crate::args::{ConsumeArgs, url};
+use crate::config::{Config, broker_url, choose, missing_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::interrupt::stoppable;
 use crate::service::Service;
@@ -36,28 +39,29 @@ const TABLES_ADVICE: &str = "fix the cause named above; `aftercommit migrate` cr
 const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
-    let config = Config::load(&args.config, args.database.as_deref())?;
+    let mut config = Config::load(&args.config, args.database.as_deref())?;
+    args.broker.iter().for_each(|url| config.adapt_to_broker(url));
     let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
-    match (&config.posting, &args.samples) {
-        (None, _) if args.sample.send => {
-            return Err(CommandError::Usage("the config file has no `post`; omit --send".to_owned()));
-        }
-        #[cfg(not(feature = "http"))]
-        (Some(_), _) => return Err(CommandError::NotCompiled(vec!["http"])),
-        #[cfg(feature = "http")]
-        (Some(posting), Some(file)) if !(args.sample.send && posting.verifies) => {
-            return try_post::run(None, (&config, posting), &mapping, (file, &args.sample)).await;
-        }
-        // Before it waits for a server.
-        #[cfg(feature = "http")]
-        (Some(posting), _) => drop(posting.endpoints()?),
-        (None, _) => {}
+    // Before it waits for a server.
+    let posts = config.posting.as_ref().map(Posts::new).transpose()?;
+    if posts.is_none() && args.sample.send {
+        return Err(CommandError::Usage("the config file has no `post`; omit --send".to_owned()));
+    }
+    let verifies_samples = args.sample.send && config.posting.as_ref().is_some_and(|it| it.verifies);
+    if let (Some(posts), Some(file), false) = (&posts, &args.samples, verifies_samples) {
+        return posts.try_samples(None, &config, &mapping, (file, &args.sample)).await;
     }
     let is_service = !args.check && args.samples.is_none();
     let broker = match args.samples {
         Some(_) => None,
         None => {
             Some(broker_url(args.broker.as_deref(), Some(&config))?.ok_or_else(|| missing_url("broker"))?)
+        }
+    };
+    let previous_broker = match args.samples {
+        Some(_) => None,
+        None => {
+            choose(url::PREVIOUS_BROKER, args.previous_broker.as_deref(), Some(&config), check_broker_url)?
         }
     };
     let url = required_database_url(args.database.as_deref(), Some(&config))?;
@@ -77,7 +81,9 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
             database: &database,
             config: &config,
             mapping: &mapping,
+            posts: posts.as_ref(),
             broker,
+            previous_broker: previous_broker.as_deref(),
             service: &service,
             stop,
         };
@@ -133,7 +139,9 @@ struct Job<'a> {
     database: &'a Database,
     config: &'a Config,
     mapping: &'a Arc<Mapping>,
+    posts: Option<&'a Posts<'a>>,
     broker: &'a str,
+    previous_broker: Option<&'a str>,
     service: &'a Service,
     stop: &'a CancellationToken,
 }
@@ -141,13 +149,12 @@ struct Job<'a> {
 impl Job<'_> {
     async fn run(&self) -> Result<u8, CommandError> {
         let Self { args, database, config, mapping, service, stop, .. } = *self;
-        #[cfg(feature = "http")]
-        match (&config.posting, &args.samples) {
-            (Some(posting), Some(file)) => {
-                return try_post::run(Some(database), (config, posting), mapping, (file, &args.sample)).await;
+        match (self.posts, &args.samples) {
+            (Some(posts), Some(file)) => {
+                return posts.try_samples(Some(database), config, mapping, (file, &args.sample)).await;
             }
-            (Some(posting), None) if args.check => {
-                output::out(format!("{} is valid: {}", args.config.display(), post::connect(posting).await?));
+            (Some(posts), None) if args.check => {
+                output::out(format!("{} is valid: {}", args.config.display(), posts.connect().await));
                 return Ok(exit::OK);
             }
             _ => {}
@@ -177,7 +184,16 @@ impl Job<'_> {
             return Ok(exit::OK);
         }
         let effects = Arc::new(Effects::new(&config.first().consumer));
-        let Some(started) = service.retry(stop, async || self.start(&effects).await).await? else {
+        let Some((broker, broker_move)) = service.retry(stop, async || self.connect().await).await? else {
+            return Ok(exit::OK);
+        };
+        if let Some(change) = broker_move {
+            self.leave_previous_broker(&change, &effects).await?;
+            if stop.is_cancelled() {
+                return Ok(exit::OK);
+            }
+        }
+        let Some(started) = service.retry(stop, async || self.start(&broker, &effects).await).await? else {
             return Ok(exit::OK);
         };
         let Started { consumers: running, mirrors, relay } = started;
@@ -190,8 +206,7 @@ impl Job<'_> {
                 call.at
             ));
         }
-        #[cfg(feature = "http")]
-        config.posting.iter().for_each(|posting| output::err(post::describe(posting)));
+        config.posting.iter().for_each(|posting| output::err(posting.describe()));
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());

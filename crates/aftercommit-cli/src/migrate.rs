@@ -1,5 +1,6 @@
 //! The `migrate` command.
 
+mod broker;
 mod wait;
 
 use std::error::Error;
@@ -10,6 +11,7 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, describe};
 
 use crate::args::{MigrateArgs, StoreArgs};
+use crate::config::{database_url, missing_url};
 use crate::database::{Database, Purpose, with_store};
 use crate::{exit, output};
 
@@ -26,7 +28,12 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CommandError> {
         output::raw(script(kind, &args.store)?.as_bytes());
         return Ok(exit::OK);
     }
-    let (url, _) = args.connection.resolve()?;
+    let config = args.connection.load()?;
+    let database = database_url(args.connection.database.as_deref(), config.as_ref())?;
+    let has_broker_tables = broker::migrate(args.broker.as_deref(), config.as_ref()).await?;
+    let Some(url) = database else {
+        return if has_broker_tables { Ok(exit::OK) } else { Err(missing_url("database")) };
+    };
     let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
     let opened = Database::connect(Purpose::Migrate, &url, &args.store).await?;
     let database = opened.map_err(|error| failed(error, "the database", advice))?;
@@ -36,6 +43,9 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CommandError> {
 }
 
 fn script(kind: &str, store: &StoreArgs) -> Result<String, CommandError> {
+    if kind == broker::PRODUCT {
+        return broker::script(store);
+    }
     match DatabaseKind::of(&format!("{kind}:"))? {
         #[cfg(feature = "postgres")]
         DatabaseKind::Postgres => Ok(store.postgres(Purpose::Migrate)?.migration_sql()),

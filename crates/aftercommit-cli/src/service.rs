@@ -51,6 +51,12 @@ impl Service {
         }
     }
 
+    pub(crate) fn set_moving(&self, is_moving: bool) {
+        if let Some(endpoints) = &self.endpoints {
+            endpoints.set_moving(is_moving);
+        }
+    }
+
     pub(crate) fn watch_signal(&self, signal: Signal) {
         if let Some(endpoints) = &self.endpoints {
             endpoints.watch_signal(signal);
@@ -147,6 +153,7 @@ struct Endpoints(std::convert::Infallible);
 impl Endpoints {
     fn watch_consumer(&self, _: aftercommit::Health) {}
     fn watch_relay(&self, _: aftercommit::outbox::Health) {}
+    fn set_moving(&self, _: bool) {}
     fn watch_signal(&self, _: Signal) {}
     fn watch_status(&self, _: Monitor) {}
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::BoxError;
+use crate::handover::Handover;
 use crate::history::{History, Partition};
 use crate::message::Message;
 use crate::progress::Progress;
@@ -235,6 +236,11 @@ pub trait Broker: Send + Sync {
         let _ = (subscription, partitions);
         let reason = format!("{} cannot move a consumer's position", self.product());
         Err(ConfigError::Invalid { what: "the start position", reason }.into())
+    }
+
+    /// Returns what closes this broker before a move to another. Default: `None`. A broker that wraps another should forward this call.
+    fn handover(&self) -> Option<&dyn Handover> {
+        None
     }
 }
 

@@ -18,6 +18,7 @@
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |
 //! | [`history`] | the messages that a source keeps for new and rebuilt consumers |
+//! | [`handover`] | closing the PostgreSQL broker before a move to another |
 //! | [`facts`], [`target`] | what consumers and relays record for operators |
 //! | [`handling`] | the message being handled, as the outbox sees it, and whether its handler has appended |
 //! | [`trace`] | spans for processing and publishing, and W3C trace context |
@@ -47,6 +48,7 @@ pub mod facts;
 pub mod failure;
 mod fault;
 pub mod handling;
+pub mod handover;
 pub mod headers;
 pub mod health;
 pub mod history;

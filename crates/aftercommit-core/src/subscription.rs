@@ -73,6 +73,8 @@ pub struct Subscription {
     pub starts_at_new_messages: bool,
     /// See [`confirm_new_consumer`](Self::confirm_new_consumer).
     pub is_confirmed_new: bool,
+    /// Whether [`Broker::declare`](crate::Broker::declare) may create the tables of a broker in PostgreSQL. Default: `true`.
+    pub migrates_broker: bool,
     /// Set by a rename.
     new_name: Option<ConsumerName>,
     /// Whether [`topic`](Self::topic) has named the queue after the consumer.
@@ -105,6 +107,7 @@ impl Subscription {
             requires_order: false,
             starts_at_new_messages: false,
             is_confirmed_new: false,
+            migrates_broker: true,
             new_name: None,
             is_topic: false,
             has_topic_prefix: false,

@@ -115,6 +115,7 @@ fn of_broker(error: &BrokerError) -> Option<Advice> {
         BrokerError::Unreachable { product: "kafka", .. } => kafka::UNREACHABLE,
         #[cfg(feature = "kafka")]
         BrokerError::Denied { product: "kafka", .. } => kafka::DENIED,
+        BrokerError::Denied { product: "pgqueue", .. } => SELF_EXPLANATORY,
         BrokerError::Unreachable { product: "pulsar", .. } => PULSAR_UNREACHABLE,
         BrokerError::Denied { product: "pulsar", .. } => PULSAR_DENIED,
         BrokerError::Unreachable { product: "rocketmq", .. } => ROCKETMQ_UNREACHABLE,

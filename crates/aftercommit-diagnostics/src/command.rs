@@ -137,6 +137,7 @@ fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
         link.downcast_ref().is_some_and(ConnectError::is_retryable)
             || link.downcast_ref().is_some_and(BrokerError::is_retryable)
             || link.downcast_ref().is_some_and(StoreError::is_retryable)
+            || matches!(link.downcast_ref(), Some(aftercommit::outbox::RelayError::OtherBroker(_)))
     };
     !links.clone().any(is_refused_login) && links.any(is_retryable)
 }

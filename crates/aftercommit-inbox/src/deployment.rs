@@ -5,6 +5,7 @@
 //! it has opened the source, before it handles a message.
 
 mod announce;
+mod broker_move;
 mod changes;
 mod declare;
 pub(crate) mod rebuild;
@@ -14,6 +15,7 @@ mod store;
 
 pub(crate) use announce::has_inbox;
 pub use announce::{Queues, announce};
+pub use broker_move::BrokerMove;
 pub use declare::declare;
 pub use record::{Deployment, Stage};
 pub use store::DeploymentStore;

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(feature = "pgqueue")]
+mod pgqueue;
 #[cfg(feature = "pulsar")]
 mod pulsar;
 #[cfg(feature = "rabbitmq")]
@@ -82,6 +84,7 @@ macro_rules! brokers {
 
 brokers! {
     "sqlqueue" => sqlqueue::File { client: "AFTERCOMMIT_LAB_SQLX" },
+    "pgqueue" => pgqueue::Tables { client: "AFTERCOMMIT_LAB_SQLX", url: urls::pgqueue_run_url, reserved: ["visibility"] },
     "rabbitmq" => rabbitmq::Rabbit { client: "AFTERCOMMIT_LAB_LAPIN" },
     "kafka" => kafka::Kafka {
         client: "AFTERCOMMIT_LAB_RDKAFKA", url: urls::kafka_run_url, reserved: ["group", "group_instance_id", "partitions", "start"]

@@ -7,6 +7,7 @@ use aftercommit::{Destination, RetryPolicy, Subscription};
 use serde::{Deserialize, Serialize};
 
 use crate::order::EVENT_TYPE;
+use crate::urls::keeps_failures;
 
 pub(crate) const CONSUMER: &str = "inventory-service";
 pub(crate) const PRODUCER: &str = "order-service";
@@ -43,7 +44,10 @@ impl RunContext {
     pub(crate) fn subscription(&self) -> Result<Subscription, ConfigError> {
         // Short enough for in-process retries, so there are no retry tiers to clean up.
         let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
-        let subscription = Subscription::new(CONSUMER, self.queue())?.with_retry(retry);
+        let mut subscription = Subscription::new(CONSUMER, self.queue())?.with_retry(retry);
+        if !keeps_failures(&self.product) {
+            subscription = subscription.failures_in_database();
+        }
         Ok(if self.routes { subscription.with_binding(self.queue(), EVENT_TYPE) } else { subscription })
     }
 
@@ -55,4 +59,9 @@ impl RunContext {
     pub(crate) const fn routing_key(&self) -> &'static str {
         if self.routes { EVENT_TYPE } else { "" }
     }
+}
+
+/// The schema of a run's broker in PostgreSQL.
+pub(crate) fn queue_schema(run: &str) -> String {
+    format!("aftercommit_lab_{run}_queue")
 }

@@ -17,7 +17,7 @@ use self::cleanup::Created;
 use self::files::Files;
 use self::progress::Progress;
 use crate::broker::{self, BrokerAdmin};
-use crate::context::RunContext;
+use crate::context::{RunContext, queue_schema};
 use crate::database::{self, RunDatabase};
 use crate::error::timed_out;
 use crate::{Experiment, LabError, Program, Watch, urls};
@@ -61,9 +61,11 @@ impl<'a> Harness<'a> {
             _ => config.database,
         };
         let url = broker::run_url(product, &config.broker, config.partitions);
+        let run = uuid::Uuid::new_v4().simple().to_string()[..12].to_owned();
         let broker = match product {
             // A crashed consumer's messages are redelivered after one second.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
+            "pgqueue" => format!("{url}&schema={}", queue_schema(&run)),
             // The consumers of a lease takeover overlap, and static members with one id would fence each other.
             "kafka" if config.lab != Experiment::LEASE_TAKEOVER => url + urls::STATIC_MEMBER,
             _ => url,
@@ -75,7 +77,7 @@ impl<'a> Harness<'a> {
             database,
             destination: config.destination.to_owned(),
             routes: urls::has_routes(product),
-            run: uuid::Uuid::new_v4().simple().to_string()[..12].to_owned(),
+            run,
         };
         Ok(Self {
             ctx,

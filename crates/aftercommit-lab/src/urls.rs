@@ -75,6 +75,16 @@ pub(crate) fn rocketmq_run_url(url: &str, queues: u32) -> String {
     format!("{url}{first}{invisible}fifo=true&queues={queues}")
 }
 
+/// A crashed consumer's messages are redelivered after one second.
+pub(crate) fn pgqueue_run_url(url: &str, _partitions: u32) -> String {
+    let first = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{first}visibility=1")
+}
+
+pub(crate) fn keeps_failures(name: &str) -> bool {
+    PRODUCTS.iter().any(|product| product.name == name && product.keeps_failures)
+}
+
 pub(crate) fn has_routes(name: &str) -> bool {
     PRODUCTS.iter().any(|product| product.name == name && product.routes)
 }

@@ -25,6 +25,9 @@ pub enum RelayError {
         "shutdown timed out after {0:?} with events in flight; unconfirmed events are resent after their lease"
     )]
     ShutdownTimedOut(Duration),
+    /// Another relay publishes the same events, and only one of the two uses PostgreSQL as its broker.
+    #[error("{0}, so their events could overtake each other; this relay can start once that one has stopped")]
+    OtherBroker(String),
 }
 
 impl RelayError {
@@ -35,7 +38,7 @@ impl RelayError {
             Self::Config(_) => false,
             Self::Store(error) => error.is_retryable(),
             Self::Broker(error) => error.is_retryable(),
-            Self::LaneEnded | Self::ShutdownTimedOut(_) => true,
+            Self::LaneEnded | Self::ShutdownTimedOut(_) | Self::OtherBroker(_) => true,
         }
     }
 }

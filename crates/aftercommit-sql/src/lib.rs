@@ -8,7 +8,7 @@
 //! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`,
 //! `inbox_activity`, `inbox_audit`, `inbox_discards`, `inbox_successes`, `inbox_mirror`, `inbox_conditions`, `inbox_losses`,
 //! `inbox_deployments`, `inbox_rebuilds`, `outbox_events`, `outbox_scheduled`, `outbox_routes` and `outbox_relays`.
-//! [`OutboxSql`] needs no feature, and `sea-orm` lets handlers use SeaORM.
+//! [`OutboxSql`] needs no feature, `sea-orm` lets handlers use SeaORM, and `pgqueue` makes PostgreSQL the broker too.
 //!
 //! ```no_run
 //! # #[cfg(feature = "sqlx-postgres")]
@@ -130,6 +130,8 @@ pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutbox
 #[cfg(feature = "sqlx-postgres")]
 #[doc(hidden)]
 pub use dialect::postgres::notifier::PgNotifier;
+#[cfg(feature = "pgqueue")]
+pub use dialect::postgres::pgqueue;
 #[cfg(feature = "sqlx-postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlx-sqlite")]

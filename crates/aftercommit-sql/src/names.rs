@@ -152,16 +152,18 @@ pub(crate) fn plain_name(table: &str) -> String {
     Tables::quoted_by(str::to_owned, None, &Name::default()).fill(table)
 }
 
-/// Whether this is a table of an inbox or outbox, in any schema and with any prefix.
+/// Whether this is a table of an inbox, outbox or queue, in any schema and with any prefix.
 #[cfg(feature = "_database")]
 pub(crate) fn is_own_table(table: &str) -> bool {
     let table = table.to_ascii_lowercase();
     // Each table's name ends with its placeholder.
     let mut endings = table.match_indices('_').map(|(index, _)| &table[index + 1..]);
-    endings.any(|ending| {
-        let own = plain_name(&format!("{{{ending}}}"));
-        !own.is_empty() && table.ends_with(&own)
-    })
+    let is_of_broker = table.rsplit('.').next().is_some_and(|name| name.starts_with("aftercommit_queue_"));
+    is_of_broker
+        || endings.any(|ending| {
+            let own = plain_name(&format!("{{{ending}}}"));
+            !own.is_empty() && table.ends_with(&own)
+        })
 }
 
 pub(crate) fn quoted(name: &str) -> String {

@@ -1,8 +1,10 @@
-//! The store and outbox suites on every database.
+//! The store and outbox suites on every database, and the broker suite on PostgreSQL.
 
 use std::env::temp_dir;
 use std::process::ExitCode;
+use std::sync::Arc;
 
+use aftercommit_conformance::broker::{BrokerFixture, trials};
 use aftercommit_conformance::trial;
 use test_servers::services::mysql::Flavor;
 use test_support::sql::{broker, mysql, postgres, sqlite};
@@ -14,7 +16,9 @@ fn main() -> ExitCode {
     let pg_outbox = AnyOutboxFixture::new(postgres::outbox::Fixture);
     let sqlite_store = AnyStoreFixture::new(sqlite::Fixture(temp_dir()), AnyStore::full);
     let sqlite_outbox = AnyOutboxFixture::new(sqlite::outbox::Fixture(temp_dir()));
+    let pgqueue: Arc<dyn BrokerFixture> = Arc::new(test_support::pgqueue::Fixture);
     let mut groups = vec![
+        ("pgqueue", trials(&pgqueue)),
         ("postgres::store", suites::store(&pg_store)),
         ("postgres::store", suites::sequences(&pg_store, broker)),
         ("postgres::store::serializable", suites::sequences(&serializable, broker)),

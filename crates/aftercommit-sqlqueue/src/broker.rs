@@ -6,15 +6,15 @@ use aftercommit_core::{
     BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
     Progress, Publisher, Source, SourceState, Subscription,
 };
+use aftercommit_queue::topology::{self, missing};
+use aftercommit_queue::{Mode, QueuePublisher, QueueSource};
 use async_trait::async_trait;
 
 use crate::client::File;
 use crate::client::table::{self, Declare, Depth};
 use crate::config::Config;
 use crate::error::PRODUCT;
-use crate::publisher::QueuePublisher;
-use crate::source::{Mode, QueueSource};
-use crate::topology;
+use crate::storage::{FileQueue, FileWriter};
 
 /// A [`Broker`] backed by an SQLite file.
 #[derive(Clone, Debug)]
@@ -99,27 +99,10 @@ impl SqlQueue {
         subscription: &Subscription,
         mode: Mode,
     ) -> Result<Box<dyn Source>, BrokerError> {
-        let name = queue.to_owned();
-        let status =
-            self.file.read(move |conn| Box::pin(async move { table::status(conn, &name).await })).await?;
-        status.ok_or_else(|| missing(queue))?;
-        let (file, config) = (Arc::clone(&self.file), &self.config);
-        Ok(Box::new(QueueSource::open(
-            file,
-            config,
-            queue,
-            subscription.prefetch,
-            subscription.memory_budget,
-            mode,
-        )))
-    }
-}
-
-fn missing(queue: &str) -> BrokerError {
-    BrokerError::Topology {
-        place: format!("queue {queue}"),
-        reason: "the queue does not exist; declare the subscription".to_owned(),
-        source: None,
+        let settings = &self.config.settings;
+        let storage = FileQueue::new(Arc::clone(&self.file), queue, settings.poll);
+        storage.status().await?.ok_or_else(|| missing(queue))?;
+        Ok(Box::new(QueueSource::open(Arc::new(storage), settings, queue, subscription, mode)))
     }
 }
 
@@ -149,7 +132,15 @@ impl Broker for SqlQueue {
         let wanted = subscription.clone();
         let found =
             self.file.read(move |conn| Box::pin(async move { table::inspect(conn, &wanted).await })).await?;
-        Ok(topology::findings(subscription, &found))
+        let mut findings = topology::findings(subscription, &found);
+        if self.file.read(|conn| Box::pin(table::has_other_tables(conn))).await? {
+            findings.push(Finding::warn(
+                "the queue file",
+                "the file contains other tables: their writers and the queue's block each other",
+                "give the queue a file of its own",
+            ));
+        }
+        Ok(findings)
     }
 
     async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
@@ -173,7 +164,7 @@ impl Broker for SqlQueue {
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
         // Checks only that the file is readable. The first write happens on publish.
         self.file.read(|conn| Box::pin(async move { table::version(conn).await })).await?;
-        Ok(Box::new(QueuePublisher::new(Arc::clone(&self.file), &self.config)))
+        Ok(Box::new(QueuePublisher::new(Arc::new(FileWriter(Arc::clone(&self.file))), self.config.settings)))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {

@@ -6,17 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::most;
+use aftercommit_queue::{Settings, between};
 
 /// Settings of a queue in an SQLite file.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub(crate) path: PathBuf,
-    pub(crate) visibility: Duration,
-    pub(crate) poll: Duration,
     pub(crate) busy_timeout: Duration,
-    pub(crate) publish_deadline: Duration,
-    pub(crate) max_message_size: usize,
+    pub(crate) settings: Settings,
 }
 
 impl Config {
@@ -34,14 +31,7 @@ impl Config {
             let reason = "an in-memory queue does not survive a restart; specify a file".to_owned();
             return Err(ConfigError::Invalid { what: WHAT, reason });
         }
-        Ok(Self {
-            path,
-            visibility: Duration::from_secs(30),
-            poll: Duration::from_millis(250),
-            busy_timeout: Duration::from_secs(5),
-            publish_deadline: Duration::from_secs(10),
-            max_message_size: 4 << 20,
-        })
+        Ok(Self { path, busy_timeout: Duration::from_secs(5), settings: Settings::default() })
     }
 
     /// Returns the path of the queue file.
@@ -56,8 +46,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] below 100 ms or above 1 day.
     pub fn with_visibility(mut self, visibility: Duration) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the visibility timeout in milliseconds";
-        self.visibility = between(visibility, WHAT, 100, 24 * 3600 * 1000)?;
+        self.settings.set_visibility(visibility)?;
         Ok(self)
     }
 
@@ -67,7 +56,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] for 0 or above 1 min.
     pub fn with_poll(mut self, longest: Duration) -> Result<Self, ConfigError> {
-        self.poll = between(longest, "the maximum poll interval in milliseconds", 1, 60_000)?;
+        self.settings.set_poll(longest)?;
         Ok(self)
     }
 
@@ -86,7 +75,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] for 0 or above 1 h.
     pub fn with_publish_deadline(mut self, deadline: Duration) -> Result<Self, ConfigError> {
-        self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 1, 3_600_000)?;
+        self.settings.set_publish_deadline(deadline)?;
         Ok(self)
     }
 
@@ -95,25 +84,8 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] for 0 or above 512 MiB.
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        self.max_message_size = most(bytes, "the maximum message size in bytes", 512 << 20)?;
+        self.settings.set_max_message_size(bytes)?;
         Ok(self)
-    }
-}
-
-fn between(
-    duration: Duration,
-    what: &'static str,
-    least: usize,
-    most: usize,
-) -> Result<Duration, ConfigError> {
-    match usize::try_from(duration.as_millis()).unwrap_or(usize::MAX) {
-        0 => Err(ConfigError::Zero { what }),
-        found if found < least => {
-            let because = "lease renewal";
-            Err(ConfigError::TooSmall { what, found, least, because })
-        }
-        found if found > most => Err(ConfigError::TooLarge { what, found, most }),
-        _ => Ok(duration),
     }
 }
 

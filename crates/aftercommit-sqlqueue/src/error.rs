@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use aftercommit_core::{BrokerError, Destination, PublishError, SettleError};
+use aftercommit_core::BrokerError;
 use sqlx::sqlite::SqliteError;
 
 pub(crate) const PRODUCT: &str = "sqlqueue";
@@ -102,17 +102,6 @@ impl From<FileError> for BrokerError {
             _ => Self::Unreachable { product: PRODUCT, address, reason, source: Some(Box::new(error)) },
         }
     }
-}
-
-impl From<FileError> for SettleError {
-    fn from(error: FileError) -> Self {
-        Self::Backend(Box::new(error))
-    }
-}
-
-/// A file error may be transient and is unrelated to the message, so the publish may be retried.
-pub(crate) fn publish_error(destination: Destination, error: FileError) -> PublishError {
-    PublishError::Unknown { destination, reason: error.to_string(), source: Some(Box::new(error)) }
 }
 
 /// Classifies by SQLite's primary result code, the low byte of the extended one.

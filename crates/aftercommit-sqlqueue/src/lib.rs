@@ -1,15 +1,11 @@
 #![doc = include_str!("../README.md")]
 
-mod acker;
 mod broker;
 mod client;
 mod config;
 mod error;
-mod leases;
 mod message;
-mod publisher;
-mod source;
-mod topology;
+mod storage;
 
 pub use broker::{SqlQueue, connect};
 pub use client::table::Depth;

@@ -1,4 +1,4 @@
-//! Converts between messages and table rows.
+//! Converts table rows to messages.
 
 use aftercommit_core::headers::json;
 use aftercommit_core::{Headers, Message, Origin};
@@ -7,48 +7,8 @@ use sqlx::Row as _;
 use sqlx::sqlite::SqliteRow;
 use time::{OffsetDateTime, UtcOffset};
 
-pub(crate) use json::TooDeep;
-
 /// The header that holds the raw text of headers that cannot be decoded.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
-
-/// A message with its headers encoded for storage.
-pub(crate) struct Envelope {
-    pub(crate) message: Message,
-    pub(crate) headers: Option<String>,
-    pub(crate) native: Option<String>,
-}
-
-impl Envelope {
-    pub(crate) fn new(message: Message) -> Result<Self, TooDeep> {
-        let headers = json::encode(&message.headers)?;
-        let native = json::encode(&message.native)?;
-        Ok(Self { message, headers, native })
-    }
-
-    /// The stored size in bytes.
-    pub(crate) fn size(&self) -> usize {
-        let message = &self.message;
-        let bytes =
-            [&message.id, &message.key, &message.body].map(|part| part.as_ref().map_or(0, Bytes::len));
-        let texts = [
-            &message.event_type,
-            &message.schema_version,
-            &message.aggregate_id,
-            &message.trace_id,
-            &message.correlation_id,
-            &self.headers,
-            &self.native,
-        ];
-        let texts = texts.map(|text| text.as_ref().map_or(0, String::len));
-        bytes.into_iter().chain(texts).sum()
-    }
-
-    /// Seconds, nanoseconds and offset.
-    pub(crate) fn occurred(&self) -> Option<(i64, u32, i32)> {
-        self.message.occurred_at.map(|at| (at.unix_timestamp(), at.nanosecond(), at.offset().whole_seconds()))
-    }
-}
 
 /// Decodes a contents row. Never fails: a row written by another program is decoded as far as possible.
 pub(crate) fn decode(row: &SqliteRow) -> Message {

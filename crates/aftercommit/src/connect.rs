@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use aftercommit_core::{BoxFuture, Broker, BrokerError};
+#[cfg(feature = "pgqueue")]
+use aftercommit_sql::pgqueue;
 
 /// A kind of broker that a URL can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub struct Product {
     /// Whether messages are published to an exchange and routed to the queues bound to it. Without routes, a publisher
     /// writes to the topic that consumers read, and bindings are refused.
     pub routes: bool,
+    /// Whether it can keep retries and dead letters. If not, its consumers need their failures in the database.
+    pub keeps_failures: bool,
 }
 
 /// A connection attempt, which does nothing until it is awaited.
@@ -26,10 +30,13 @@ type Connecting = BoxFuture<'static, Result<Arc<dyn Broker>, BrokerError>>;
 
 /// Defines [`PRODUCTS`] and `prepare` from one table. A broker's feature has its name, and its module has `Config::new` and `connect`.
 macro_rules! products {
-    ($($name:literal => $module:ident { schemes: $schemes:expr, routes: $routes:literal },)+) => {
+    ($($name:literal => $module:ident { schemes: $schemes:expr, routes: $routes:literal, keeps_failures: $keeps_failures:literal },)+) => {
         /// Every broker that a URL can select, including those that this build lacks.
         pub const PRODUCTS: &[Product] = &[$(
-            Product { name: $name, schemes: &$schemes, feature: $name, compiled: cfg!(feature = $name), routes: $routes }
+            Product {
+                name: $name, schemes: &$schemes, feature: $name, compiled: cfg!(feature = $name), routes: $routes,
+                keeps_failures: $keeps_failures,
+            }
         ),+];
 
         /// Parses the URL's settings.
@@ -50,12 +57,13 @@ macro_rules! products {
 }
 
 products! {
-    "rabbitmq" => aftercommit_rabbitmq { schemes: ["amqp", "amqps"], routes: true },
-    "kafka" => aftercommit_kafka { schemes: ["kafka", "kafkas"], routes: false },
-    "pulsar" => aftercommit_pulsar { schemes: ["pulsar", "pulsar+ssl"], routes: false },
-    "sqlqueue" => aftercommit_sqlqueue { schemes: ["sqlqueue"], routes: true },
-    "memory" => memory { schemes: ["memory"], routes: true },
-    "rocketmq" => aftercommit_rocketmq { schemes: ["rocketmq", "rocketmqs"], routes: false },
+    "rabbitmq" => aftercommit_rabbitmq { schemes: ["amqp", "amqps"], routes: true, keeps_failures: true },
+    "kafka" => aftercommit_kafka { schemes: ["kafka", "kafkas"], routes: false, keeps_failures: true },
+    "pulsar" => aftercommit_pulsar { schemes: ["pulsar", "pulsar+ssl"], routes: false, keeps_failures: true },
+    "sqlqueue" => aftercommit_sqlqueue { schemes: ["sqlqueue"], routes: true, keeps_failures: true },
+    "memory" => memory { schemes: ["memory"], routes: true, keeps_failures: true },
+    "rocketmq" => aftercommit_rocketmq { schemes: ["rocketmq", "rocketmqs"], routes: false, keeps_failures: true },
+    "pgqueue" => pgqueue { schemes: ["postgres", "postgresql"], routes: true, keeps_failures: false },
 }
 
 /// An error from [`connect`] or [`product_of`]. It never contains a password.
@@ -112,8 +120,9 @@ pub fn product_of(url: &str) -> Result<&'static Product, ConnectError> {
     if !product.compiled {
         return Err(ConnectError::NotCompiled { product: product.name, feature: product.feature });
     }
-    // Checked first, because a later error could quote part of the password as a host or key.
-    if product.name != "sqlqueue" && has_unencoded_password(rest) {
+    // Checked first, because a later error could quote part of the password as a host or key. A path or a query of the two
+    // queues in SQL may contain an `@`, and PostgreSQL's parser has this check itself.
+    if !["sqlqueue", "pgqueue"].contains(&product.name) && has_unencoded_password(rest) {
         return Err(ConnectError::Unencoded { product: product.name });
     }
     drop(prepare(product, url)?);
@@ -160,6 +169,7 @@ mod memory {
 /// | `kafka://user:password@host:9092,host2:9092` | Kafka; `kafkas:` for TLS |
 /// | `pulsar://host:6650/tenant/namespace` | Pulsar; `pulsar+ssl:` for TLS |
 /// | `rocketmq://access_key:secret_key@host:8081` | RocketMQ; `rocketmqs:` for TLS |
+/// | `postgres://user:password@host:5432/database` | Tables in PostgreSQL |
 /// | `sqlqueue:path/to/queue.db` | A queue file, created if it is missing |
 /// | `memory:` | A new, empty broker in this process, in real time |
 ///

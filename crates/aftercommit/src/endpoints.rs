@@ -71,6 +71,7 @@ struct Watched {
     relays: Vec<aftercommit_outbox::Health>,
     signals: Vec<Signal>,
     monitors: Vec<Monitor>,
+    is_moving: bool,
 }
 
 /// The error of [`Endpoints::install`].
@@ -140,6 +141,12 @@ impl Endpoints {
         self.watched().signals.push(signal);
     }
 
+    /// Makes the process count as started during a [move](aftercommit_inbox::deployment::BrokerMove) to another broker, which needs a
+    /// rolling deploy to replace the other instances. A watched service does that itself.
+    pub fn set_moving(&self, is_moving: bool) {
+        self.watched().is_moving = is_moving;
+    }
+
     /// Adds a database's findings to `/metrics`, which the shipped alert rules need. A watched service adds its own.
     pub fn watch_status(&self, monitor: Monitor) {
         self.watched().monitors.push(monitor);
@@ -197,7 +204,7 @@ impl Watched {
 
     fn not_ready(&self, of_service: fn(&ServiceHandle) -> Vec<String>) -> Vec<String> {
         let is_starting = self.services.is_empty() && self.consumers.is_empty() && self.relays.is_empty();
-        let starting = is_starting.then(|| "process: starting".to_owned());
+        let starting = (is_starting && !self.is_moving).then(|| "process: starting".to_owned());
         let consumers =
             self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(|it| it.to_string());
         let relays = self.relays.iter().flat_map(aftercommit_outbox::Health::not_ready);

@@ -110,6 +110,7 @@
 //! | `pulsar` | [`pulsar`](mod@pulsar), on the pulsar crate |
 //! | `pulsar-oauth` | OAuth 2 authentication for Pulsar |
 //! | `rocketmq` | [`rocketmq`](mod@rocketmq), on tonic |
+//! | `pgqueue` | [`pgqueue`](mod@pgqueue): PostgreSQL as the broker, with `sqlx-postgres` |
 //! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, shared by processes on one machine |
 //! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
 //! | `sqlx-postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
@@ -132,6 +133,7 @@
         feature = "kafka",
         feature = "pulsar",
         feature = "rocketmq",
+        feature = "pgqueue",
         feature = "sqlqueue",
         feature = "memory",
         feature = "sqlx-postgres",
@@ -182,6 +184,8 @@ pub use aftercommit_rocketmq as rocketmq;
     feature = "outbox-sql"
 ))]
 pub use aftercommit_sql as sql;
+#[cfg(feature = "pgqueue")]
+pub use aftercommit_sql::pgqueue;
 #[cfg(feature = "sqlqueue")]
 pub use aftercommit_sqlqueue as sqlqueue;
 

@@ -1,5 +1,6 @@
 //! [`Service`] runs a process's consumers, relay and endpoints with the settings recommended for production.
 
+mod broker_move;
 mod defaults;
 mod error;
 mod handle;
@@ -50,6 +51,7 @@ pub struct Service<S: InboxStore> {
 pub(crate) struct Parts<S: InboxStore> {
     pub(crate) store: S,
     pub(crate) broker: BrokerSource,
+    pub(crate) previous_broker: Option<Secret>,
     pub(crate) consumers: Vec<(Subscription, Consumer<S>)>,
     pub(crate) relay: Option<StartRelay>,
     handle: ServiceHandle,
@@ -89,6 +91,7 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
             parts: Parts {
                 store,
                 broker,
+                previous_broker: None,
                 consumers: Vec::new(),
                 relay: None,
                 handle: ServiceHandle::new(),
@@ -152,7 +155,16 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
         self
     }
 
-    /// Whether it creates and upgrades aftercommit's tables. Default: `true`.
+    /// Moves the service from the PostgreSQL broker at this URL to its own broker, without losing or reordering a message.
+    ///
+    /// Its consumers stay on their old queues until every process has left that broker and the queues are empty. Their stored failures
+    /// then follow them, and the consumers and the relay start on the new broker. It does nothing if both URLs name the same broker.
+    pub fn previous_broker(mut self, url: impl Into<String>) -> Self {
+        self.parts.previous_broker = Some(Secret::new(url));
+        self
+    }
+
+    /// Whether it creates and upgrades aftercommit's tables, including those of a broker in PostgreSQL. Default: `true`.
     pub const fn migrate(mut self, is_enabled: bool) -> Self {
         self.parts.migrates = is_enabled;
         self

@@ -76,7 +76,7 @@ struct Report {
 }
 
 impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
-    /// Starts the service, and waits up to 30 s for that. Its broker, topic prefix, address and shutdown trigger are not used.
+    /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used.
     pub async fn start(service: Service<S>) -> Result<Self, TestError> {
         let mut service =
             service.failures_in_database(true).topic_prefix("").shutdown_on(std::future::pending());
@@ -94,6 +94,7 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
             test_mode::enable(consumer, Arc::new(observer));
         }
         parts.broker = BrokerSource::Connected(Arc::new(broker.clone()));
+        parts.previous_broker = None;
         let (store, has_relay) = (parts.store.clone(), parts.relay.is_some());
         #[cfg(feature = "sqlx-sqlite")]
         if let Some(pool) = <dyn std::any::Any>::downcast_ref(&store).map(crate::sql::SqliteInbox::pool) {

@@ -67,26 +67,35 @@ fn getting_started_works_on_rabbitmq() {
     scenarios::getting_started(&Project::new(host.url()));
 }
 
-/// Starts the README's consumer, waits for the logs shown there, publishes 200 orders with duplicates, and expects one parcel for each.
-fn readme_consumer(unknown_events: i64, publish: impl FnOnce(&Project)) {
-    let (host, database) = (VirtualHost::new(), Database::new());
-    let project = Project::new(host.url());
+/// Starts the README's consumer on a broker or else on its database, publishes 200 orders with duplicates, and expects one parcel for each.
+fn readme_consumer(host: Option<&VirtualHost>, unknown_events: i64, publish: impl FnOnce(&Project)) {
+    let database = Database::new();
+    let project = Project::new(host.map_or_else(|| database.url(), VirtualHost::url));
     Database::execute(&database.url(), "CREATE TABLE parcels (order_id text)".into());
-    let consumer = Process::start(project.command("consumer", &[]).env("DATABASE_URL", database.url()));
+    let mut command = project.command("consumer", &[]);
+    if host.is_none() {
+        command.env_remove("BROKER_URL");
+    }
+    let consumer = Process::start(command.env("DATABASE_URL", database.url()));
     let logs = include_str!("../../../README.md").split("```text\nINFO ").nth(1).unwrap();
     for line in logs.split_once("\n```").unwrap().0.split("\nINFO ") {
-        consumer.wait_for(&Vec::from_iter(line.split_whitespace()).join(" "));
+        let line = Vec::from_iter(line.split_whitespace()).join(" ");
+        consumer.wait_for(&if host.is_some() { line.replace("pgqueue", "rabbitmq") } else { line });
     }
     publish(&project);
     until("200 orders", || database.count("(SELECT DISTINCT order_id FROM parcels) orders") == 200);
     consumer.stop("TERM");
     assert_eq!((database.count("parcels"), database.count("inbox_messages")), (200, 200 + unknown_events));
-    assert!(host.is_empty("orders.shipping"), "every message is acknowledged");
+    let is_empty = host.map_or_else(
+        || database.count("aftercommit_queue_messages") == 0,
+        |host| host.is_empty("orders.shipping"),
+    );
+    assert!(is_empty, "every message is acknowledged");
 }
 
 #[test]
 fn readme_consumer_writes_a_parcel_for_each_order() {
-    readme_consumer(0, |project| project.publish_with_duplicates(200));
+    readme_consumer(None, 0, |project| project.publish_with_duplicates(200));
 }
 
 /// Publishes an event of an unknown type and 200 orders, and resends the first 50 of them. The last message is a new order.
@@ -105,7 +114,7 @@ channel.connection.close()
 
 #[test]
 fn readme_consumer_applies_each_order_from_pika_once() {
-    readme_consumer(1, |project| {
+    readme_consumer(Some(&VirtualHost::new()), 1, |project| {
         let mut python = Command::new(test_servers::python::with_pika().unwrap());
         assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());
     });

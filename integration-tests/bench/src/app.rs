@@ -172,7 +172,7 @@ pub(crate) async fn start_unmetered(
 /// Where to publish for the run's queue.
 pub(crate) fn destination(fixture: &Fixture) -> Destination {
     match fixture.target.product {
-        Product::RabbitMq => Destination::new("").with_routing_key(&fixture.name),
+        Product::RabbitMq | Product::Postgres => Destination::new("").with_routing_key(&fixture.name),
         Product::Kafka | Product::Pulsar | Product::RocketMq => Destination::new(&fixture.name),
     }
 }
@@ -195,7 +195,7 @@ pub(crate) async fn declare(fixture: &Fixture) -> Result<String> {
 pub(crate) fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscription) -> String {
     let destination = broker.dead_letter(subscription);
     match target.product {
-        Product::RabbitMq => destination.routing_key,
+        Product::RabbitMq | Product::Postgres => destination.routing_key,
         Product::Kafka | Product::Pulsar | Product::RocketMq => destination.name,
     }
 }
@@ -228,6 +228,7 @@ async fn connect(
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
         Product::RocketMq => aftercommit_rocketmq::connect(aftercommit_rocketmq::Config::new(url)?).await?,
+        Product::Postgres => aftercommit::connect(url).await?,
     })
 }
 
@@ -286,7 +287,7 @@ async fn apply_on_mysql(db: &mut MySqlConnection, message: &Message) -> Result<H
     Ok(Handled::Applied)
 }
 
-async fn apply_all(db: &mut PgConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
+pub(crate) async fn apply_all(db: &mut PgConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
     let ids: Vec<_> = messages.iter().map(|message| text(message)).collect();
     let bodies: Vec<_> = messages.iter().map(|message| bytes(message)).collect();
     sqlx::query("INSERT INTO effects (message_id, body) SELECT * FROM unnest($1::text[], $2::bytea[])")

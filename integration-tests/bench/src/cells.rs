@@ -15,6 +15,7 @@ mod latency;
 mod lease;
 mod memory;
 mod mirror;
+mod pgqueue;
 mod post;
 mod publish;
 mod recovery;
@@ -39,7 +40,7 @@ use crate::target::{Product, Target};
 /// If a server is unreachable, the database's commits are not durable, or a run loses or duplicates a message.
 ///
 /// # Cancel safety
-/// Dropping the future leaves behind schemas, queues and topics named `bench_…`.
+/// Dropping the future leaves behind databases, schemas, queues and topics named `bench_…`.
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<Report> {
     let mut report = Report::begin(options.subject, target, options.rounds).await?;
     eprintln!("measuring on {}", target.product.name());
@@ -124,5 +125,10 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Console => console::large_database(target, options).await?,
         Cell::Bodies => memory::bodies(target, options).await?,
         Cell::Partitions => memory::partitions(target, options).await?,
+        Cell::PgqueueOne => vec![pgqueue::throughput::one(target, options).await?],
+        Cell::PgqueueSet => vec![pgqueue::throughput::set(target, options).await?],
+        Cell::PgqueueLatency => vec![pgqueue::latency::slow_stream(target, options).await?],
+        Cell::PgqueueBacklog => vec![pgqueue::backlog::long_against_short(target, options).await?],
+        Cell::PgqueueHeld => vec![pgqueue::held::beside_snapshot(target, options).await?],
     })
 }

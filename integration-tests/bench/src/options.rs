@@ -18,9 +18,31 @@ const SERVERS: &str = "\
 The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_MYSQL_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL,
 AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts them and sets these variables.";
 
-/// The options that only some benchmarks accept, by field name.
-const SPECIFIC: [(&str, &[Subject]); 10] = [
-    ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention, Subject::Cli, Subject::Failures]),
+/// The options that only some benchmarks accept, by id.
+const SPECIFIC: [(&str, &[Subject]); 11] = [
+    (
+        "broker",
+        &[
+            Subject::Inbox,
+            Subject::Relay,
+            Subject::Lease,
+            Subject::Retention,
+            Subject::Memory,
+            Subject::Cli,
+            Subject::Failures,
+        ],
+    ),
+    (
+        "messages",
+        &[
+            Subject::Inbox,
+            Subject::Lease,
+            Subject::Retention,
+            Subject::Cli,
+            Subject::Failures,
+            Subject::Pgqueue,
+        ],
+    ),
     ("keys", &[Subject::Inbox]),
     ("bytes", &[Subject::Inbox]),
     ("queue_type", &[Subject::Inbox]),
@@ -51,6 +73,8 @@ enum Cli {
     Program(Options),
     /// Compare failures in the database with failures at the broker
     Failures(Options),
+    /// Compare PostgreSQL as the broker with pgmq, which the first run installs with pip
+    Pgqueue(Options),
     /// Regenerate the table and the chart from the data file, without measuring
     Report {
         /// The Markdown file. The data file (.csv) and the chart (.svg) have the same name
@@ -92,7 +116,7 @@ pub(crate) struct Options {
     #[arg(skip = Subject::Inbox)]
     pub(crate) subject: Subject,
     /// Brokers to measure in turn, separated by commas
-    #[arg(long = "broker", value_name = "BROKER", value_delimiter = ',', action = ArgAction::Set)]
+    #[arg(id = "broker", long = "broker", value_name = "BROKER", value_delimiter = ',', action = ArgAction::Set)]
     #[arg(value_enum, default_values_t = Product::ALL)]
     pub(crate) products: Vec<Product>,
     /// Comparisons to run, separated by commas (default: all that are not opt-in)
@@ -172,6 +196,9 @@ impl Options {
             Cli::Failures(options) => Self { subject: Subject::Failures, ..options },
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
+            Cli::Pgqueue(options) => {
+                Self { subject: Subject::Pgqueue, products: vec![Product::Postgres], ..options }
+            }
             Cli::Report { file } => return Ok(Invocation::Report(file)),
             Cli::Record { file } => return Ok(Invocation::Record(file)),
             Cli::Consume { broker, queue, work } => return Ok(Invocation::Consume { broker, queue, work }),
@@ -239,6 +266,11 @@ mod tests {
     }
 
     #[test]
+    fn pgqueue_runs_only_on_postgres() {
+        assert_eq!(options("pgqueue --messages 600").products, [Product::Postgres]);
+    }
+
+    #[test]
     fn opt_in_cells_run_only_when_named() {
         let cells = options("cli").cells;
         assert!(cells.contains(&Cell::Config) && !cells.contains(&Cell::Publish));
@@ -265,6 +297,8 @@ mod tests {
             ("relay --cells one", "one"),
             ("relay --messages 5000", "--messages"),
             ("inbox --broker kafka,nats", "nats"),
+            ("inbox --broker postgres", "postgres"),
+            ("pgqueue --broker kafka", "--broker"),
             ("inbox --rounds 0", "--rounds"),
             ("inbox --prefetch 65536", "65536"),
             ("inbox --bytes 512 --write page.md", "--bytes"),

@@ -12,6 +12,7 @@ mod chain;
 mod client;
 mod kafka;
 mod mysql;
+pub(crate) mod pgmq;
 mod post;
 mod pulsar;
 mod rabbitmq;
@@ -30,7 +31,7 @@ use sqlx::postgres::PgConnection;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::meter::Meter;
 use crate::target::{Product, Target};
 pub(crate) use chain::Link;
@@ -133,6 +134,7 @@ pub(crate) async fn start(
             work,
             meter,
         ),
+        Product::Postgres => return Err(Error::new("the baseline of the PostgreSQL broker is pgmq")),
     })
 }
 

@@ -65,6 +65,7 @@ pub(crate) async fn open(target: &Target, name: &str) -> Result<Box<dyn Queue>> 
         Product::Kafka => Box::new(kafka::Topic::open(target, name)?),
         Product::Pulsar => Box::new(pulsar::Topic::open(target, name).await?),
         Product::RocketMq => Box::new(rocketmq::Topic::open(target, name)?),
+        Product::Postgres => return Err(Error::new("the PostgreSQL broker has no independent client")),
     })
 }
 

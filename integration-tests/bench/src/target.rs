@@ -31,10 +31,13 @@ pub(crate) enum Product {
     Pulsar,
     /// A NORMAL RocketMQ topic with four queues.
     RocketMq,
+    /// A queue in PostgreSQL. It has its own benchmark, so `--broker` does not accept it.
+    #[value(skip)]
+    Postgres,
 }
 
 impl Product {
-    /// All brokers.
+    /// The brokers that `--broker` accepts.
     pub(crate) const ALL: [Self; 4] = [Self::RabbitMq, Self::Kafka, Self::Pulsar, Self::RocketMq];
 
     /// The name on the command line.
@@ -45,6 +48,7 @@ impl Product {
             Self::Kafka => "kafka",
             Self::Pulsar => "pulsar",
             Self::RocketMq => "rocketmq",
+            Self::Postgres => "postgres",
         }
     }
 
@@ -55,6 +59,7 @@ impl Product {
             Self::Kafka => "Kafka",
             Self::Pulsar => "Pulsar",
             Self::RocketMq => "RocketMQ",
+            Self::Postgres => "PostgreSQL",
         }
     }
 
@@ -64,6 +69,7 @@ impl Product {
             Self::Kafka => "AFTERCOMMIT_KAFKA_URL",
             Self::Pulsar => "AFTERCOMMIT_PULSAR_URL",
             Self::RocketMq => "AFTERCOMMIT_ROCKETMQ_URL",
+            Self::Postgres => POSTGRES_URL,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Broker, BrokerError, Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit_sql::pgqueue;
 use futures_util::StreamExt as _;
 
 use crate::until::TIMEOUT;
@@ -110,6 +111,7 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
             let config = aftercommit_sqlqueue::Config::new(url)?.with_busy_timeout(busy)?;
             aftercommit_sqlqueue::connect(config.with_publish_deadline(TIMEOUT)?).await
         }
+        Some("postgres") => connect_with_defaults(url).await,
         Some("kafka") => {
             let config = aftercommit_kafka::Config::new(url)?.with_request_timeout(TIMEOUT)?;
             aftercommit_kafka::connect(config.with_publish_deadline(publish_within)?).await
@@ -133,6 +135,7 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
 /// Connects to a server with no settings but those of the URL.
 pub async fn connect_with_defaults(url: &str) -> Result<Arc<dyn Broker>, BrokerError> {
     match url.split(':').next() {
+        Some("postgres") => pgqueue::connect(pgqueue::Config::new(url)?).await,
         Some("kafka") => aftercommit_kafka::connect(aftercommit_kafka::Config::new(url)?).await,
         Some("pulsar") => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await,
         Some("rocketmq") => aftercommit_rocketmq::connect(aftercommit_rocketmq::Config::new(url)?).await,

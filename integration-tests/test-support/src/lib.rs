@@ -16,6 +16,8 @@ pub mod message;
 #[cfg(feature = "model")]
 pub mod model;
 mod modules;
+#[cfg(feature = "pgqueue")]
+pub mod pgqueue;
 pub mod proxy;
 #[cfg(feature = "pulsar")]
 pub mod pulsar;

@@ -31,9 +31,11 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
     match name {
         "core" | "test-servers" => Some(vec![]),
         "xtask" => Some(vec!["test-servers"]),
-        "inbox" | "outbox" | "avro" => Some(vec!["core"]),
+        "inbox" | "outbox" | "avro" | "queue" => Some(vec!["core"]),
+        "sqlqueue" => Some(vec!["core", "queue"]),
+        "sql" => Some(vec!["core", "inbox", "outbox", "queue"]),
         "http" => Some(vec!["core", "inbox"]),
-        "sql" | "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
+        "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         "console" => Some(vec!["core", "inbox", "outbox", "admin"]),
         _ if brokers().any(|broker| broker == name) => Some(vec!["core"]),
         // The facade and the crates above it.
@@ -58,7 +60,7 @@ fn is_forbidden_client(name: &str, need: &str) -> bool {
     let is_client = is_broker_client || ["sqlx", "rusqlite"].contains(&need);
     match name {
         "core" | "inbox" | "outbox" | "avro" | "http" | "admin" | "console" | "memory" | "model-store"
-        | "simulation" => is_client,
+        | "queue" | "simulation" => is_client,
         "sqlqueue" => is_client && need != "sqlx",
         _ => is_client && client_of(name).is_some_and(|own| need != own),
     }

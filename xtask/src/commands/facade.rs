@@ -20,7 +20,7 @@ const WITH_SQLX_TIME: &[&str] = &["postgres", "postgres-tls", "mysql", "mysql-rs
 /// The client that a feature brings, if any.
 fn client_of(feature: &str) -> Option<&'static str> {
     match feature.trim_start_matches("sqlx-") {
-        "postgres" | "postgres-tls" => Some("sqlx-postgres"),
+        "postgres" | "postgres-tls" | "pgqueue" => Some("sqlx-postgres"),
         "mysql" | "mysql-rsa" => Some("sqlx-mysql"),
         "sqlite" | "sqlqueue" => Some("libsqlite3-sys"),
         "avro" => Some("schemreg"),

@@ -17,7 +17,7 @@ use coverage::Coverage;
 /// The columns of the tables, in order.
 static BROKERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let servers = super::brokers::BROKERS.iter().flat_map(|broker| broker.columns);
-    ["memory", "sqlqueue"].iter().chain(servers).copied().collect()
+    ["memory", "sqlqueue", "pgqueue"].iter().chain(servers).copied().collect()
 });
 const DATABASES: &[&str] = &["postgres", "mysql", "mariadb", "sqlite"];
 

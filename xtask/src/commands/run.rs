@@ -12,7 +12,12 @@ use super::servers;
 pub(crate) fn bench(args: &[String]) -> Result<bool> {
     let Some(programs) = build_release()? else { return Ok(false) };
     let mut bench = Command::new(programs.join("aftercommit-bench"));
-    servers::provide(&mut bench)?;
+    let needs_only_postgres = args.first().is_some_and(|subject| subject == "pgqueue");
+    if needs_only_postgres {
+        bench.envs(servers::start_named(&["postgres".to_owned()])?);
+    } else {
+        servers::provide(&mut bench)?;
+    }
     succeeds(bench.args(args).current_dir(root()))
 }
 

@@ -49,6 +49,9 @@ pub(crate) struct ConsumeArgs {
     /// Broker URL (default: the file's `broker`, else AFTERCOMMIT_BROKER_URL)
     #[arg(long, value_name = "URL")]
     pub(crate) broker: Option<SecretUrl>,
+    /// URL of the PostgreSQL broker to drain and leave first (default: the file's `previous_broker`, else AFTERCOMMIT_PREVIOUS_BROKER_URL)
+    #[arg(long, value_name = "URL")]
+    pub(crate) previous_broker: Option<SecretUrl>,
     /// Database URL (default: the file's `database`, else AFTERCOMMIT_DATABASE_URL)
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<SecretUrl>,

@@ -15,6 +15,7 @@ Examples:
   aftercommit demo --console
   aftercommit demo --seed 7 --json
   aftercommit demo --order confirm-first
+  aftercommit demo --broker postgres://app@localhost/shop --database postgres://app@localhost/shop
   aftercommit demo --broker amqp://guest:guest@localhost:5672 --database postgres://app@localhost/shop
   aftercommit demo --broker kafka://localhost:9092 --database postgres://app@localhost/shop
   aftercommit demo --broker pulsar://localhost:6650?admin=http://localhost:8080
@@ -27,7 +28,8 @@ pub(crate) struct RunArgs {
     /// Broker URL. Default: `sqlqueue:`, a temporary file; for `lab rabbitmq`, `amqp://guest:guest@127.0.0.1:25472`;
     /// for `lab kafka`, `kafka://127.0.0.1:25492`; for `lab pulsar`,
     /// `pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495`; for `lab rocketmq`,
-    /// `rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476` [env: AFTERCOMMIT_BROKER_URL]
+    /// `rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476`; for `lab pgqueue`,
+    /// `postgres://aftercommit@127.0.0.1:25432/aftercommit` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
     #[command(flatten)]
@@ -110,6 +112,7 @@ pub(crate) enum Order {
 const LAB_EXAMPLES: &str = "\
 Examples:
   aftercommit lab sqlqueue consumer-crash
+  aftercommit lab pgqueue consumer-crash --broker postgres://app@localhost/shop
   aftercommit lab rabbitmq consumer-crash --broker amqp://guest:guest@localhost:5672
   aftercommit lab kafka consumer-crash --broker kafka://localhost:9092
   aftercommit lab pulsar consumer-crash --broker pulsar://localhost:6650
@@ -155,6 +158,7 @@ const BROKERS: &[Broker] = &[
     Broker { name: "kafka", url: "kafka://127.0.0.1:25492" },
     Broker { name: "pulsar", url: "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495" },
     Broker { name: "rocketmq", url: "rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476" },
+    Broker { name: "pgqueue", url: "postgres://aftercommit@127.0.0.1:25432/aftercommit" },
 ];
 
 impl ValueEnum for Broker {

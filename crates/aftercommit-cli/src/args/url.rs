@@ -3,6 +3,9 @@
 use aftercommit_diagnostics::command::CommandError;
 
 pub(crate) const BROKER: UrlSetting = UrlSetting { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
+/// The broker that `consume` moves from.
+pub(crate) const PREVIOUS_BROKER: UrlSetting =
+    UrlSetting { option: "--previous-broker", variable: "AFTERCOMMIT_PREVIOUS_BROKER_URL" };
 pub(crate) const DATABASE: UrlSetting =
     UrlSetting { option: "--database", variable: "AFTERCOMMIT_DATABASE_URL" };
 /// The second database of `inbox reconcile`.

@@ -32,6 +32,17 @@ pub(super) struct Target {
     pub(super) headers: Vec<(String, Template)>,
 }
 
+impl Posting {
+    /// States at startup which guarantee is in force.
+    pub(crate) const fn describe(&self) -> &'static str {
+        if self.verifies {
+            "guarantee: each message takes effect once; it is acknowledged only after the application has committed its inbox record"
+        } else {
+            "guarantee: at least once, because verify = false; the application may get a message again, with the same Idempotency-Key"
+        }
+    }
+}
+
 #[cfg(feature = "http")]
 mod endpoints {
     use aftercommit::http::Endpoint;

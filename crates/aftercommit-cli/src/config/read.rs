@@ -35,9 +35,10 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 34] = [
+pub(super) const FILE_KEYS: [&str; 35] = [
     "consumer",
     "broker",
+    "previous_broker",
     "source",
     "bindings",
     "database",
@@ -80,6 +81,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         [
             consumer,
             broker,
+            previous_broker,
             source,
             bindings,
             database,
@@ -149,6 +151,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     if posting.is_some() || is_ordered {
         subscription.failures = FailureStorage::Database;
     }
+    let has_default_failures = failures.is_none();
     if let Some(entry) = &failures {
         subscription.failures = entry.parse(parse_storage)?;
         let is_verified = posting.as_ref().is_some_and(|posting| posting.verifies);
@@ -221,6 +224,8 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     if let Some(entry) = tombstone {
         mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
     }
+    let migrate = flag(migrate, true)?;
+    subscription.migrates_broker = migrate;
     let with_common = |own: Subscription| {
         let mut all = subscription.clone();
         (all.source, all.bindings) = (own.source, own.bindings);
@@ -232,6 +237,8 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     };
     Ok(Config {
         broker: broker.map(url).transpose()?,
+        previous_broker: previous_broker.map(url).transpose()?,
+        has_default_failures,
         database: database.map(url).transpose()?,
         schema_registry: schema_registry.map(url).transpose()?,
         retention: retention.map(|age| retention_age(&age, &subscription)).transpose()?,
@@ -248,7 +255,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         has_relay: flag(relay, false)?,
         rate_limit,
         declare: flag(declare, true)?,
-        migrate: flag(migrate, true)?,
+        migrate,
     })
 }
 

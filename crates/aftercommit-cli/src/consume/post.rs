@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::core::ConsumerName;
 use aftercommit::http::Endpoint;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::lease::VerifyingStore;
@@ -12,7 +13,7 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, install_mapping};
 use async_trait::async_trait;
 
-use crate::config::{Config, Posting};
+use crate::config::Posting;
 use crate::output;
 
 /// The library's default.
@@ -20,48 +21,61 @@ const MIN_DEADLINE: Duration = Duration::from_secs(60);
 /// A request ends by its own timeout, which the deadline must not anticipate.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 
-/// `relay` is woken after each message, because the application may have appended events.
-pub(super) fn consumer<S: VerifyingStore>(
-    store: S,
-    (config, posting): (&Config, &Posting),
-    mapping: &Arc<Mapping>,
-    effects: Arc<Effects>,
-    relay: Option<WakeHandle>,
-) -> Result<Consumer<S>, CommandError> {
-    let mapping = Arc::clone(mapping);
-    let handler = Routes { mapping: Arc::clone(&mapping), endpoints: posting.endpoints()? };
-    let consumer =
-        if posting.verifies { Consumer::verified(store, handler) } else { Consumer::leased(store, handler) };
-    let deadline = MIN_DEADLINE.max(posting.timeout().unwrap_or_default() + DEADLINE_MARGIN);
-    let consumer =
-        posting.lease.into_iter().fold(consumer, Consumer::lease_duration).deadline(Some(deadline));
-    Ok(install_mapping(consumer, &mapping, &config.first().consumer).on_committed(move |message| {
-        effects.committed(&mapping, message);
-        relay.iter().for_each(WakeHandle::wake);
-    }))
+/// The endpoints of a config file.
+pub(super) struct Posts<'a> {
+    posting: &'a Posting,
+    /// By route.
+    pub(super) endpoints: Vec<Option<Endpoint>>,
 }
 
-/// States at startup which guarantee is in force.
-pub(super) fn describe(posting: &Posting) -> &'static str {
-    if posting.verifies {
-        "guarantee: each message takes effect once; it is acknowledged only after the application has committed its inbox record"
-    } else {
-        "guarantee: at least once, because verify = false; the application may get a message again, with the same Idempotency-Key"
+impl<'a> Posts<'a> {
+    pub(super) fn new(posting: &'a Posting) -> Result<Self, CommandError> {
+        Ok(Self { posting, endpoints: posting.endpoints()? })
     }
-}
 
-/// Connects to each endpoint, and returns what has been checked. An application that is not running is no fault of the file.
-pub(super) async fn connect(posting: &Posting) -> Result<String, CommandError> {
-    let endpoints = Vec::from_iter(posting.endpoints()?.into_iter().flatten());
-    let mut connected = 0;
-    for endpoint in &endpoints {
-        match endpoint.check().await {
-            Ok(()) => connected += 1,
-            Err(failure) => output::warn(format!("warning: {}", failure.chain())),
+    /// `relay` is woken after each message, because the application may have appended events.
+    pub(super) fn consumer<S: VerifyingStore>(
+        &self,
+        store: S,
+        name: &ConsumerName,
+        mapping: &Arc<Mapping>,
+        effects: Arc<Effects>,
+        relay: Option<WakeHandle>,
+    ) -> Consumer<S> {
+        let posting = self.posting;
+        let mapping = Arc::clone(mapping);
+        let handler = Routes { mapping: Arc::clone(&mapping), endpoints: self.endpoints.clone() };
+        let consumer = if posting.verifies {
+            Consumer::verified(store, handler)
+        } else {
+            Consumer::leased(store, handler)
+        };
+        let deadline = MIN_DEADLINE.max(posting.timeout().unwrap_or_default() + DEADLINE_MARGIN);
+        let consumer =
+            posting.lease.into_iter().fold(consumer, Consumer::lease_duration).deadline(Some(deadline));
+        install_mapping(consumer, &mapping, name).on_committed(move |message| {
+            effects.committed(&mapping, message);
+            relay.iter().for_each(WakeHandle::wake);
+        })
+    }
+
+    /// Connects to each endpoint, and returns what has been checked. An application that is not running is no fault of the file.
+    pub(super) async fn connect(&self) -> String {
+        let endpoints = Vec::from_iter(self.endpoints.iter().flatten());
+        let mut connected = 0;
+        for endpoint in &endpoints {
+            match endpoint.check().await {
+                Ok(()) => connected += 1,
+                Err(failure) => output::warn(format!("warning: {}", failure.chain())),
+            }
         }
+        let plural = if endpoints.len() == 1 { "" } else { "s" };
+        format!(
+            "connected to {connected} of {} endpoint{plural}\n{}",
+            endpoints.len(),
+            self.posting.describe()
+        )
     }
-    let plural = if endpoints.len() == 1 { "" } else { "s" };
-    Ok(format!("connected to {connected} of {} endpoint{plural}\n{}", endpoints.len(), describe(posting)))
 }
 
 struct Routes {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use aftercommit::core::ConfigError;
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
-use aftercommit::inbox::deployment::{Queues, announce, declare};
+use aftercommit::inbox::deployment::{BrokerMove, Queues, announce, declare};
 use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, Subscription, outbox};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, MirrorDatabase as _};
 use aftercommit_statements::{Effects, StatementStore as _};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, OptionFuture};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 
 use super::{Job, TABLES_ADVICE, check, failed};
@@ -24,7 +24,7 @@ const LAG_INTERVAL: Duration = Duration::from_secs(10);
 const CONCURRENT_STARTS: usize = 4;
 
 /// Starts a consumer, whose type depends on the database.
-type Start = Box<
+pub(super) type Start = Box<
     dyn FnOnce(Arc<dyn Broker>, Option<Retention>) -> LocalBoxFuture<'static, Result<Running, ConsumerError>>,
 >;
 
@@ -36,27 +36,23 @@ pub(super) struct Started {
 }
 
 impl Job<'_> {
-    pub(super) async fn start(&self, effects: &Arc<Effects>) -> Result<Started, CommandError> {
-        let Self { config, database, mapping, .. } = *self;
+    /// Returns the broker with the file's sources, and the move that must precede their start.
+    pub(super) async fn connect(&self) -> Result<(Arc<dyn Broker>, Option<BrokerMove>), CommandError> {
+        let Self { config, database, .. } = *self;
         // First, so that a wrong statement or database leaves nothing behind.
         check(database, config).await?;
         if config.migrate {
             let migrated = with_store!(database, |store| store.migrate().await);
             migrated.map_err(CommandError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
         }
-        let mut starts = Vec::new();
-        if config.routed().next().is_some() && config.posting.is_none() {
-            let name = &config.first().consumer;
-            starts.push(with_store!(database, |store| {
-                let consumer =
-                    store.statement_consumer(name, mapping, config.max_batch, Arc::clone(effects)).await?;
-                self.with_routed(consumer)
-            }));
-        }
         let broker = aftercommit::connect(self.broker).await;
         let broker = broker.map_err(CommandError::context("failed to connect to the broker"))?;
-        // `publish --config` declares the queues too.
+        let previous = OptionFuture::from(self.previous_broker.map(aftercommit::connect)).await.transpose();
+        let previous = previous.map_err(CommandError::context("failed to connect to the previous broker"))?;
         let all = &config.subscriptions;
+        let planned = with_store!(database, |store| BrokerMove::plan(store, &*broker, previous, all).await);
+        let broker_move = planned.map_err(failed)?;
+        // `publish --config` declares the queues too.
         let announced = with_store!(database, |store| announce(store, &*broker, all, Queues::MayExist).await);
         announced.map_err(failed)?;
         for subscription in config.subscriptions.iter().filter(|_| config.declare) {
@@ -70,8 +66,23 @@ impl Job<'_> {
                 error => failed(error),
             })?;
         }
+        Ok((broker, broker_move))
+    }
+
+    pub(super) async fn start(
+        &self,
+        broker: &Arc<dyn Broker>,
+        effects: &Arc<Effects>,
+    ) -> Result<Started, CommandError> {
+        let Self { config, database, mapping, .. } = *self;
+        let routed = Vec::from_iter(config.routed().cloned());
+        let mut starts = Vec::new();
+        // Before the relay starts, because preparing the statements can fail.
+        if !routed.is_empty() && self.posts.is_none() {
+            starts.push(self.routed(routed.clone(), effects, None).await?);
+        }
         let retention = if config.derives_retention() {
-            let derived = Retention::for_sources(&*broker, &Vec::from_iter(&config.subscriptions)).await;
+            let derived = Retention::for_sources(&**broker, &Vec::from_iter(&config.subscriptions)).await;
             derived.map_err(CommandError::context("failed to read the source's retention"))?
         } else {
             config.retention.map(Retention::new)
@@ -83,28 +94,18 @@ impl Job<'_> {
             let count = move |_: &Message| effects.applied();
             starts.push(with_store!(database, |store| {
                 let (consumer, background) =
-                    store.mirror_consumer(mirror, subscription, mapping.decoder.clone(), &*broker).await?;
+                    store.mirror_consumer(mirror, subscription, mapping.decoder.clone(), &**broker).await?;
                 mirrors.push(background);
                 let consumer = consumer.max_batch(config.max_mirror_batch).on_committed(count);
                 self.with_limits(consumer, vec![subscription.clone()])
             }));
         }
-        let relay = self.start_relay(&broker).await?;
-        #[cfg(feature = "http")]
-        if let Some(posting) = &config.posting {
-            let effects = Arc::clone(effects);
-            let wake = relay.as_ref().map(outbox::Running::wake_handle);
-            starts.push(with_store!(database, |store| {
-                self.with_routed(super::post::consumer(
-                    store.clone(),
-                    (config, posting),
-                    mapping,
-                    effects,
-                    wake,
-                )?)
-            }));
+        let relay = self.start_relay(broker).await?;
+        if self.posts.is_some() {
+            starts
+                .push(self.routed(routed, effects, relay.as_ref().map(outbox::Running::wake_handle)).await?);
         }
-        let starts = starts.into_iter().map(|start| start(Arc::clone(&broker), retention));
+        let starts = starts.into_iter().map(|start| start(Arc::clone(broker), retention));
         let results = stream::iter(starts).buffered(CONCURRENT_STARTS).collect().await;
         match all_or_none(results).await {
             Ok(consumers) => Ok(Started { consumers, mirrors, relay }),
@@ -118,10 +119,24 @@ impl Job<'_> {
         }
     }
 
-    /// For the consumer of the file's routes.
-    fn with_routed<S: InboxStore + RetentionStore>(&self, consumer: Consumer<S>) -> Start {
-        let consumer = if self.config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
-        self.with_limits(consumer, Vec::from_iter(self.config.routed().cloned()))
+    /// The consumer of the file's routes.
+    pub(super) async fn routed(
+        &self,
+        subscriptions: Vec<Subscription>,
+        effects: &Arc<Effects>,
+        relay: Option<outbox::WakeHandle>,
+    ) -> Result<Start, CommandError> {
+        let Self { config, database, mapping, .. } = *self;
+        let name = &config.first().consumer;
+        let effects = Arc::clone(effects);
+        with_store!(database, |store| {
+            let consumer = match self.posts {
+                Some(posts) => posts.consumer(store.clone(), name, mapping, effects, relay),
+                None => store.statement_consumer(name, mapping, config.max_batch, effects).await?,
+            };
+            let consumer = if config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
+            Ok(self.with_limits(consumer, subscriptions))
+        })
     }
 
     fn with_limits<S: InboxStore + RetentionStore>(

@@ -13,8 +13,9 @@ use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_statements::Mapping;
 
 use super::dry_run::{Tried, try_samples};
+use super::post::Posts;
 use crate::args::SampleArgs;
-use crate::config::{Config, Posting};
+use crate::config::Config;
 use crate::database::{Database, with_store};
 use crate::output;
 use crate::table::MAX_CELL;
@@ -29,43 +30,46 @@ const NO_RECORD: &str = "pausing the consumer: the application reported success,
 const LATE_RECORD: &str =
     "warning: the application responded before it committed; respond only after the commit";
 
-/// `database` is needed only to verify what is sent.
-pub(super) async fn run(
-    database: Option<&Database>,
-    (config, posting): (&Config, &Posting),
-    mapping: &Mapping,
-    (file, args): (&Path, &SampleArgs),
-) -> Result<u8, CommandError> {
-    let endpoints = posting.endpoints()?;
-    let consumer = &config.first().consumer;
-    if let Some(database) = database {
-        // Without the tables, the application's effect could not be verified.
-        with_store!(database, |store| store.check().await).map_err(|error| super::failed(error.into()))?;
-    }
-    let apply = async |tried: Tried<'_>| {
-        let Some(endpoint) = &endpoints[tried.route] else { return Ok(Ok(())) };
-        let id = match tried.id {
-            // A sample's own id could make a real message a duplicate.
-            _ if args.send => MessageId::new(format!("try-{}", uuid::Uuid::new_v4())),
-            Some(id) => Ok(id.clone()),
-            None => MessageId::new(UNKNOWN_ID),
+impl Posts<'_> {
+    /// `database` is needed only to verify what is sent.
+    pub(super) async fn try_samples(
+        &self,
+        database: Option<&Database>,
+        config: &Config,
+        mapping: &Mapping,
+        (file, args): (&Path, &SampleArgs),
+    ) -> Result<u8, CommandError> {
+        let consumer = &config.first().consumer;
+        if let Some(database) = database {
+            // Without the tables, the application's effect could not be verified.
+            with_store!(database, |store| store.check().await)
+                .map_err(|error| super::failed(error.into()))?;
+        }
+        let apply = async |tried: Tried<'_>| {
+            let Some(endpoint) = &self.endpoints[tried.route] else { return Ok(Ok(())) };
+            let id = match tried.id {
+                // A sample's own id could make a real message a duplicate.
+                _ if args.send => MessageId::new(format!("try-{}", uuid::Uuid::new_v4())),
+                Some(id) => Ok(id.clone()),
+                None => MessageId::new(UNKNOWN_ID),
+            };
+            let id = id.map_err(|error| CommandError::new(error, None))?;
+            output::out(format!("  POST {endpoint}"));
+            for (name, value) in endpoint.preview(tried.message, consumer, id.as_str()) {
+                output::out(format!("    {name}: {}", readable(&value, MAX_CELL)));
+            }
+            if !args.send {
+                return Ok(Ok(()));
+            }
+            send(database, endpoint, tried.message, consumer, &id).await
         };
-        let id = id.map_err(|error| CommandError::new(error, None))?;
-        output::out(format!("  POST {endpoint}"));
-        for (name, value) in endpoint.preview(tried.message, consumer, id.as_str()) {
-            output::out(format!("    {name}: {}", readable(&value, MAX_CELL)));
-        }
-        if !args.send {
-            return Ok(Ok(()));
-        }
-        send(database, endpoint, tried.message, consumer, &id).await
-    };
-    let tally = try_samples(config, mapping, (file, args), apply).await?;
-    Ok(tally.report(if args.send {
-        "the application's changes remain"
-    } else {
-        "nothing was sent, which --send does"
-    }))
+        let tally = try_samples(config, mapping, (file, args), apply).await?;
+        Ok(tally.report(if args.send {
+            "the application's changes remain"
+        } else {
+            "nothing was sent, which --send does"
+        }))
+    }
 }
 
 /// The inner error says what would become of the message.

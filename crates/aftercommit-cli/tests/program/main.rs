@@ -127,6 +127,14 @@ mod outages;
 mod outbox;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
 mod pauses;
+#[cfg(all(
+    feature = "config",
+    feature = "endpoints",
+    feature = "pgqueue",
+    feature = "sqlqueue",
+    feature = "sqlite"
+))]
+mod pgqueue;
 #[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue"))]
 mod pooler;
 #[cfg(feature = "full")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::{
-    Broker, ConfigError, ConsumerName, Fault, History, StoreError, Subscription, chain, inert,
+    Broker, BrokerIdentity, ConfigError, ConsumerName, Fault, History, StoreError, Subscription, chain, inert,
 };
 
 use super::{Deployment, DeploymentStore};
@@ -100,6 +100,10 @@ impl Announcement {
                 continue;
             }
             let mut record = Deployment::announced(subscription, broker.product());
+            // A move deletes the records of these queues, but a rebuild must still know that the consumer has read them.
+            let identity = broker.identity();
+            let replaced = known.iter().filter(|it| it.has_run() && it.precedes(subscription, &identity));
+            record.consumer_sources.extend(replaced.map(Deployment::describe_source));
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
             let has_run = has_record
                 || match has_inbox(store, &subscription.consumer).await {
@@ -108,7 +112,7 @@ impl Announcement {
                     found => found.unwrap_or(false),
                 };
             if has_run {
-                warn_of_other_sources(&known, subscription, subscriptions, broker.product());
+                warn_of_other_sources(&known, subscription, subscriptions, &identity);
             } else {
                 *history = match broker.history(subscription).await {
                     // Without it, the backlog of an adopted subscription could be skipped.
@@ -200,9 +204,17 @@ fn warn_of_other_database(Subscription { consumer, source, .. }: &Subscription) 
     );
 }
 
-fn warn_of_other_sources(known: &[Deployment], new: &Subscription, running: &[Subscription], broker: &str) {
+fn warn_of_other_sources(
+    known: &[Deployment],
+    new: &Subscription,
+    running: &[Subscription],
+    identity: &BrokerIdentity,
+) {
+    let broker = &identity.kind;
     let own = known.iter().filter(|record| record.consumer == new.consumer.as_str() && record.has_run());
-    for earlier in own.filter(|record| !running.iter().any(|it| record.is_of(it, broker))) {
+    for earlier in own
+        .filter(|record| !running.iter().any(|it| record.is_of(it, broker) || record.precedes(it, identity)))
+    {
         tracing::warn!(
             "{} now reads {} on {broker}, and has read {} on {}, which this process does not read; if the new source replaces that \
              one, keep an instance on it until it is drained, and then run `aftercommit inbox forget`",

@@ -42,7 +42,8 @@ async fn has_run(
         Err(error) if error.is_retryable() => return Err(error),
         records => records.unwrap_or_default(),
     };
-    Ok(records.iter().any(|record| record.is_of(subscription, broker.product()) && record.has_run()))
+    let mut own = records.iter().filter(|record| record.is_of(subscription, broker.product()));
+    Ok(own.any(|record| record.has_run() && !record.precedes(subscription, &broker.identity())))
 }
 
 async fn is_missing(broker: &dyn Broker, subscription: &Subscription) -> Result<bool, BrokerError> {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aftercommit_core::binding_key::covers;
-use aftercommit_core::{Binding, BrokerIdentity, ConfigError, FailureStorage, RetryPolicy, Subscription};
+use aftercommit_core::{
+    Binding, BrokerIdentity, ConfigError, FailureStorage, RetryPolicy, Subscription, handover,
+};
 use serde::{Deserialize, Serialize};
 
 /// How much is known about a [`Deployment`].
@@ -160,6 +162,16 @@ impl Deployment {
             && self.source == subscription.source
     }
 
+    /// Whether it is a queue on another broker that must be [drained](super::BrokerMove) before this subscription handles a message.
+    pub(super) fn precedes(&self, subscription: &Subscription, broker: &BrokerIdentity) -> bool {
+        let mut names =
+            std::iter::once(&subscription.source).chain(subscription.bindings.iter().map(|it| &it.from));
+        self.consumer == subscription.consumer.as_str()
+            && self.broker == handover::BROKER
+            && self.broker_identity().differs_from(broker)
+            && names.any(|name| !name.is_empty() && self.reads(name))
+    }
+
     /// Whether it may have handled a message.
     #[must_use]
     pub fn has_run(&self) -> bool {
@@ -178,7 +190,7 @@ impl Deployment {
     }
 
     /// Earlier releases record no bindings, but [`Subscription::topic`] names its queue after the exchange.
-    fn known_bindings(&self) -> Vec<Binding> {
+    pub(super) fn known_bindings(&self) -> Vec<Binding> {
         if self.stage == Stage::Reported {
             let topic = self.source.strip_suffix(&format!(".{}", self.consumer));
             return Vec::from_iter(topic.map(|topic| Binding::new(topic, Binding::ALL)));

@@ -9,6 +9,7 @@ use aftercommit_core::{
 };
 
 use super::announce::{Announced, Announcement, warn_of_missing_record};
+use super::broker_move::refuse_undrained;
 use super::{Deployment, DeploymentStore, Queues, Stage, changes};
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
@@ -47,6 +48,9 @@ impl Startup {
                 None
             }
         };
+        if let Some(Announcement { records, .. }) = &announcement {
+            refuse_undrained(records, broker, subscriptions)?;
+        }
         Ok(Self { control: consumer.store.consumer_control(), announcement, changed: Vec::new() })
     }
 

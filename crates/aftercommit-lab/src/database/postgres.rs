@@ -51,17 +51,19 @@ impl Postgres {
     }
 
     fn storage_resources(&self) -> Vec<Resource> {
-        let (server, schema) = (&self.server, &self.schema);
-        let host =
-            server.get_socket().map_or_else(|| server.get_host().into(), |path| path.to_string_lossy());
-        let mut command =
-            format!("psql -h {} -p {} -U {}", word(&host), server.get_port(), word(server.get_username()));
-        if let Some(database) = server.get_database() {
-            command.push_str(&format!(" -d {}", word(database)));
-        }
-        command.push_str(&format!(" -c 'DROP SCHEMA {schema} CASCADE'"));
-        vec![Resource { what: format!("the schema {schema} on {}", self.location), command }]
+        vec![schema_resource(&self.server, &self.schema)]
     }
+}
+
+pub(crate) fn schema_resource(server: &PgConnectOptions, schema: &str) -> Resource {
+    let host = server.get_socket().map_or_else(|| server.get_host().into(), |path| path.to_string_lossy());
+    let mut command =
+        format!("psql -h {} -p {} -U {}", word(&host), server.get_port(), word(server.get_username()));
+    if let Some(database) = server.get_database() {
+        command.push_str(&format!(" -d {}", word(database)));
+    }
+    command.push_str(&format!(" -c 'DROP SCHEMA {schema} CASCADE'"));
+    Resource { what: format!("the schema {schema} on PostgreSQL at {}", address(server)), command }
 }
 
 /// The host and port, or the Unix socket's path.

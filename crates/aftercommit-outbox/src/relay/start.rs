@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
-use crate::relay::other_relays::OtherRelays;
+use crate::relay::other_relays::{OtherRelays, refuse_overlap};
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
 use crate::relay::running::{Running, WakeHandle};
@@ -47,6 +47,7 @@ pub(super) fn spawn(
         let prefix = &settings.topic_prefix;
         let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
         let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
+        refuse_overlap(&*store, &target).await?;
         let mut others = OtherRelays::default();
         others.compare(&*store, &target).await;
         let metrics = Metrics::new(store.product(), broker.product());

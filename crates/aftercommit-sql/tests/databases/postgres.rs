@@ -13,6 +13,7 @@ mod notifications;
 mod outbox_backlog;
 mod outbox_plans;
 mod outbox_standby;
+mod pgqueue;
 mod search_path;
 mod servers;
 mod settings;

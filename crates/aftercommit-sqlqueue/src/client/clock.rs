@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use aftercommit_queue::millis;
+
 /// Milliseconds since the Unix epoch. SQLite has no server clock, but all processes that share a file run on one
 /// machine.
 ///
@@ -11,11 +13,6 @@ use std::time::{Duration, Instant, SystemTime};
 pub(crate) fn now() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     millis(since)
-}
-
-/// Converts a duration to the tables' unit.
-pub(crate) fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Detects backward jumps of the wall clock by comparing it with the monotonic clock.

@@ -12,12 +12,12 @@ mod migrate;
 mod publish;
 mod settle;
 
-pub(crate) use claim::{Claim, Claimed, Lease, Renew, ResetClock, Token};
+pub(crate) use claim::{ClaimRows, ClaimedRow, Renew, ResetClock};
 pub(crate) use declare::Declare;
-pub(crate) use inspect::{QueueStatus, depth, inspect, position, starts_in_future, status};
+pub(crate) use inspect::{QueueStatus, depth, has_other_tables, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
-pub(crate) use publish::{Publish, Routed};
-pub(crate) use settle::{Ack, Release, ReleaseAll, WriteProbe};
+pub(crate) use publish::Publish;
+pub(crate) use settle::{Ack, Release, WriteProbe};
 
 pub use inspect::Depth;
 

@@ -1,4 +1,4 @@
-use aftercommit_core::{Broker as _, Destination, Message, Outgoing, PublishError, Subscription};
+use aftercommit_core::{Broker as _, Destination, Message, Outgoing, Redelivery, Source, Subscription};
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteConnection;
 use super::write::Write;
 use super::*;
 use crate::SqlQueue;
-use crate::error::{FileFault, publish_error};
+use crate::error::FileFault;
 
 /// Simulates a full disk with a page limit, which lasts until the connection closes.
 struct OversizedWrite;
@@ -41,9 +41,7 @@ async fn full_disk_fails_only_the_write_that_does_not_fit() {
     assert_eq!(queue.depth("orders").await.unwrap().total(), 9);
     let full = full.unwrap_err();
     assert_eq!(full.fault, FileFault::Full);
-    let error = publish_error(to, full);
-    assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
-    let text = error.to_string();
+    let text = full.to_string();
     assert!(text.contains("queue.db") && text.contains("disk is full; free some space"), "{text}");
 }
 
@@ -77,4 +75,32 @@ fn writes_continue_after_the_runtime_of_the_writer_shuts_down() {
     drop(first);
     assert_eq!(abandoned.now_or_never().unwrap().unwrap_err().fault, FileFault::Interrupted);
     second.block_on(file.write(CountTasks)).unwrap();
+}
+
+async fn take(source: &mut Box<dyn Source>) -> aftercommit_core::Delivery {
+    source.recv(1).await.unwrap().into_iter().next().unwrap()
+}
+
+/// Covers each operation that can make a message visible.
+#[tokio::test]
+async fn operations_that_make_a_message_visible_signal_a_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
+    let mut changes = queue.file().changes();
+    let mut changed = |what: &str| {
+        assert!(changes.has_changed().unwrap(), "{what} signalled no change");
+        changes.mark_unchanged();
+    };
+    let subscription = Subscription::new("billing", "orders").unwrap();
+    queue.declare(&subscription).await.unwrap();
+    changed("a declaration");
+    let to = Destination::new("").with_routing_key("orders");
+    queue.publisher().await.unwrap().publish(Outgoing::new(to, Message::new("x"))).await.unwrap();
+    changed("a publish");
+    let mut source = queue.source(&subscription).await.unwrap();
+    take(&mut source).await.release(Redelivery::Now).await.unwrap();
+    changed("a release");
+    let _unsettled = take(&mut source).await;
+    source.close().await.unwrap();
+    changed("a close");
 }

@@ -23,11 +23,11 @@ fn paths_are_relative_absolute_or_encoded() {
 fn every_query_key_is_parsed() {
     let url = "sqlqueue:q.db?visibility=7&poll=8&busy_timeout=9&publish_deadline=10&max_message_size=11";
     let config = Config::new(url).unwrap();
-    assert_eq!(config.visibility, Duration::from_secs(7));
-    assert_eq!(config.poll, Duration::from_millis(8));
+    assert_eq!(config.settings.visibility, Duration::from_secs(7));
+    assert_eq!(config.settings.poll, Duration::from_millis(8));
     assert_eq!(config.busy_timeout, Duration::from_millis(9));
-    assert_eq!(config.publish_deadline, Duration::from_millis(10));
-    assert_eq!(config.max_message_size, 11);
+    assert_eq!(config.settings.publish_deadline, Duration::from_millis(10));
+    assert_eq!(config.settings.max_message_size, 11);
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! Parses queue URLs.
 
-use std::time::Duration;
-
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{millis, number, query_pairs};
+use aftercommit_core::settings::{millis, query_pairs};
 use percent_encoding::percent_decode_str;
 
 use super::Config;
@@ -44,18 +42,12 @@ fn parse(text: &str) -> Result<Config, ConfigError> {
     Ok(config)
 }
 
-fn set(config: Config, key: &str, value: &str) -> Result<Config, ConfigError> {
-    match key {
-        "visibility" => config.with_visibility(Duration::from_secs(number("visibility", value)?)),
-        "poll" => config.with_poll(millis("poll", value)?),
-        "busy_timeout" => config.with_busy_timeout(millis("busy_timeout", value)?),
-        "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?),
-        "max_message_size" => {
-            let bytes = usize::try_from(number::<u64>("max_message_size", value)?).unwrap_or(usize::MAX);
-            config.with_max_message_size(bytes)
-        }
-        other => Err(invalid(format!("unknown query key {other:?}"))),
+fn set(mut config: Config, key: &str, value: &str) -> Result<Config, ConfigError> {
+    if key == "busy_timeout" {
+        return config.with_busy_timeout(millis("busy_timeout", value)?);
     }
+    let is_known = config.settings.set(key, value)?;
+    if is_known { Ok(config) } else { Err(invalid(format!("unknown query key {key:?}"))) }
 }
 
 fn decoded(text: &str) -> Result<String, ConfigError> {

@@ -22,6 +22,8 @@ pub struct ServiceHandle {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) is_migrated: bool,
+    /// The service is on its previous broker. It counts as ready, because the move needs a rolling deploy to replace the other instances.
+    pub(super) is_moving: bool,
     /// The error of the startup step that is being retried.
     pub(super) start_error: Option<String>,
     pub(super) consumers: Option<(Health, Counts, PauseHandle)>,
@@ -76,7 +78,8 @@ impl ServiceHandle {
     /// Returns the reasons that messages are not being handled or published, each as `part: reason`; empty if they are.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
-        self.reasons(self.started.is_cancelled(), |_| true)
+        let is_moving = self.state().is_moving;
+        self.reasons(is_moving || self.started.is_cancelled(), |_| true)
     }
 
     /// Returns the reasons that the application should get no requests: the tables are not migrated yet, a consumer or the relay

@@ -103,8 +103,9 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
     /// Returns the results of the startup, the consumers and the relay. The relay stops last, because the others append events.
     async fn run(&self, served: &CancellationToken) -> [Result<(), ServiceError>; 3] {
         let (stop, consumed, mut started) = (&self.handle.stop, CancellationToken::new(), Started::default());
-        let start = match stop.run_until_cancelled(self.start(&mut started)).await {
-            Some(Err(error)) if !error.is_retryable() => {
+        let start = match self.start_unless_stopped(&mut started).await {
+            // A step returns a retryable error at a shutdown, and otherwise only if a consumer has failed on the previous broker.
+            Some(Err(error)) if !error.is_retryable() || !stop.is_cancelled() => {
                 stop.cancel();
                 Err(error)
             }
@@ -127,6 +128,20 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         };
         let (consumers, relay) = tokio::join!(biased; consumers, relay);
         [start, consumers, relay]
+    }
+
+    async fn start_unless_stopped(&self, started: &mut Started) -> Option<Result<(), ServiceError>> {
+        let stop = &self.handle.stop;
+        let (broker, broker_move) = match stop.run_until_cancelled(self.connect()).await? {
+            Ok(connected) => connected,
+            Err(error) => return Some(Err(error)),
+        };
+        if let Some(change) = broker_move
+            && let Err(error) = self.leave_previous_broker(&change, started).await
+        {
+            return Some(Err(error));
+        }
+        stop.run_until_cancelled(self.start(broker, started)).await
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, backoff, chain, inert};
-use aftercommit_inbox::deployment::{Queues, announce, declare};
+use aftercommit_inbox::deployment::{BrokerMove, Queues, announce, declare};
 use aftercommit_inbox::{InboxStore, Retention, RetentionStore, Running};
 use futures_util::TryFutureExt as _;
 
@@ -34,7 +34,11 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             BrokerSource::Url(url) => product_of(url.expose())?.name,
             BrokerSource::Connected(broker) => broker.product(),
         };
+        if let Some(url) = &self.previous_broker {
+            product_of(url.expose())?;
+        }
         for (subscription, _) in &mut self.consumers {
+            subscription.migrates_broker &= self.migrates;
             *subscription = subscription.clone().with_topic_prefix(&self.topic_prefix);
         }
         // The first declaration of a topic decides whether it can keep an order.
@@ -69,13 +73,19 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         self.handle.state().monitor = Some(Monitor::new(&self.store, sides.into_iter().flatten()));
     }
 
-    /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.
-    pub(super) async fn start(&self, started: &mut Started) -> Result<(), ServiceError> {
+    /// Returns the broker with the consumers' sources, and the move that must precede their start. Cancel safe.
+    pub(super) async fn connect(&self) -> Result<(Arc<dyn Broker>, Option<BrokerMove>), ServiceError> {
         let broker = match &self.broker {
             BrokerSource::Url(url) => self.retry(|| connect(url.expose()).err_into()).await?,
             BrokerSource::Connected(broker) => Arc::clone(broker),
         };
         let subscriptions = Vec::from_iter(self.consumers.iter().map(|(it, _)| it.clone()));
+        let previous = match &self.previous_broker {
+            Some(url) => Some(self.retry(|| connect(url.expose()).err_into()).await?),
+            None => None,
+        };
+        let plan = || BrokerMove::plan(&self.store, &*broker, previous.clone(), &subscriptions);
+        let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
         let queues = if self.declares { Queues::DeclaredNext } else { Queues::MayExist };
         if !subscriptions.is_empty() {
             self.retry(|| {
@@ -91,6 +101,15 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
                 .await?;
             }
         }
+        Ok((broker, broker_move))
+    }
+
+    /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.
+    pub(super) async fn start(
+        &self,
+        broker: Arc<dyn Broker>,
+        started: &mut Started,
+    ) -> Result<(), ServiceError> {
         let retentions = self.default_retentions(&*broker).await?;
         for (subscription, consumer) in &self.consumers {
             let consumer = match (consumer.retention_age(), retentions.get(&subscription.consumer)) {
@@ -101,15 +120,19 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             let start = || consumer.clone().start(Arc::clone(&broker), subscription.clone());
             let next = self.retry(|| start().map_err(ServiceError::starting(subscription))).await?;
             log_guarantees(subscription, &consumer, self.prunes);
-            let all = started.consumers.take().into_iter().fold(next, Running::join);
-            self.handle.state().consumers = Some((all.health(), all.counts(), all.pause_handle()));
-            started.consumers = Some(all);
+            self.add_consumer(started, next);
         }
         started.relay = self.retry(|| self.start_relay(&broker).err_into()).await?;
         self.handle.state().relay =
             started.relay.as_ref().map(|it| (it.signals().to_vec(), it.wake_handle()));
         self.handle.started.cancel();
         Ok(())
+    }
+
+    pub(super) fn add_consumer(&self, started: &mut Started, next: Running) {
+        let all = started.consumers.take().into_iter().fold(next, Running::join);
+        self.handle.state().consumers = Some((all.health(), all.counts(), all.pause_handle()));
+        started.consumers = Some(all);
     }
 
     /// Returns the safe retention of each inbox that needs one. Subscriptions with one consumer name share an inbox.
@@ -152,7 +175,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
     }
 
     /// Repeats a step while its error is retryable. It returns such an error only at a shutdown.
-    async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, ServiceError>
+    pub(super) async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, ServiceError>
     where
         F: Future<Output = Result<T, ServiceError>>,
     {

@@ -32,7 +32,7 @@ pub(super) async fn bare(target: &Target, options: &Options) -> Result<Option<Ro
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
     let thresholds = match target.product {
         Product::RabbitMq => [Some(0.6), Some(0.8)],
-        Product::Kafka => return Ok(None),
+        Product::Kafka | Product::Postgres => return Ok(None),
         Product::Pulsar | Product::RocketMq => [None, Some(0.8)],
     };
     compare(target, options, &title, [Variant::Relays(1), Variant::Bare], thresholds).await.map(Some)

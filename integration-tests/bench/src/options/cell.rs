@@ -16,6 +16,8 @@ pub(crate) enum Subject {
     Cli,
     /// Retries and dead letters in the database.
     Failures,
+    /// PostgreSQL as the broker.
+    Pgqueue,
 }
 
 /// One comparison within a benchmark.
@@ -115,6 +117,16 @@ pub(crate) enum Cell {
     Console,
     /// Memory and duration of `aftercommit publish` to a queue file, 1000000 lines ÷ 100000 (opt-in)
     Publish,
+    /// One message per transaction, 16 connections in all ÷ pgmq
+    PgqueueOne,
+    /// Batch handler ÷ pgmq's best setting
+    PgqueueSet,
+    /// Median latency at 40 messages a second ÷ pgmq
+    PgqueueLatency,
+    /// Batch handler with 1000000 waiting messages ÷ 10000
+    PgqueueBacklog,
+    /// Batch handler after 200000 messages beside an open snapshot ÷ without one
+    PgqueueHeld,
 }
 
 impl Cell {
@@ -126,8 +138,16 @@ impl Cell {
 
 impl Subject {
     /// All benchmarks.
-    pub(crate) const ALL: [Self; 7] =
-        [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory, Self::Cli, Self::Failures];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Inbox,
+        Self::Relay,
+        Self::Lease,
+        Self::Retention,
+        Self::Memory,
+        Self::Cli,
+        Self::Failures,
+        Self::Pgqueue,
+    ];
 
     /// The name on the command line.
     #[must_use]
@@ -140,6 +160,7 @@ impl Subject {
             Self::Memory => "memory",
             Self::Cli => "cli",
             Self::Failures => "failures",
+            Self::Pgqueue => "pgqueue",
         }
     }
 
@@ -191,6 +212,13 @@ impl Subject {
             Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite, Cell::Post],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
+            Self::Pgqueue => &[
+                Cell::PgqueueOne,
+                Cell::PgqueueSet,
+                Cell::PgqueueLatency,
+                Cell::PgqueueBacklog,
+                Cell::PgqueueHeld,
+            ],
         }
     }
 

@@ -1,4 +1,4 @@
-//! The Markdown table across brokers.
+//! The Markdown tables: one across brokers, and one for PostgreSQL as the broker.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -37,6 +37,15 @@ const SHOWN: [(&str, &str); 25] = [
     ("chain", "Three handlers in a chain: median latency ÷ direct publishing"),
 ];
 
+/// The same for PostgreSQL as the broker, whose baselines differ.
+const SHOWN_FOR_POSTGRES: [(&str, &str); 5] = [
+    ("pgqueue-one", "One message per transaction ÷ pgmq"),
+    ("pgqueue-set", "Batch handler ÷ pgmq's best setting"),
+    ("pgqueue-latency", "Median latency at 40 messages a second ÷ pgmq"),
+    ("pgqueue-backlog", "A million waiting messages ÷ ten thousand"),
+    ("pgqueue-held", "Beside an open snapshot ÷ without one"),
+];
+
 /// The checks whose time for a million dead letters is stated.
 const TIMES: [(&str, &str); 3] = [
     ("search-value", "a substring search takes"),
@@ -54,12 +63,28 @@ pub(super) fn render(data: &Data) -> String {
             let _ = writeln!(text, "| {label} | {} | {} |", required(&records), figures.join(" | "));
         }
     }
-    text + "\n" + &notes(data)
+    text + &postgres_table(data) + "\n" + &notes(data)
+}
+
+/// Empty if there are no such records.
+fn postgres_table(data: &Data) -> String {
+    let mut rows = String::new();
+    for (cell, label) in SHOWN_FOR_POSTGRES {
+        if let Some(record) = data.get(cell, Product::Postgres) {
+            let required = record.threshold().text().unwrap_or_else(|| ABSENT.to_owned());
+            let _ = writeln!(rows, "| {label} | {required} | {} |", figure(record));
+        }
+    }
+    if rows.is_empty() {
+        return rows;
+    }
+    format!("\n| PostgreSQL as the broker | Required | Ratio |\n|---|---|--:|\n{rows}")
 }
 
 /// The table's commits, and what a reader should know of the other records.
 fn notes(data: &Data) -> String {
-    let is_shown = |record: &&Record| SHOWN.iter().any(|(cell, _)| *cell == record.cell);
+    let is_shown =
+        |record: &&Record| SHOWN.iter().chain(&SHOWN_FOR_POSTGRES).any(|(cell, _)| *cell == record.cell);
     let (shown, checks): (Vec<_>, Vec<_>) = data.records().iter().partition(is_shown);
     let commits = BTreeSet::from_iter(shown.iter().map(|it| it.commit.as_deref().unwrap_or("not recorded")));
     let misses =
@@ -104,6 +129,13 @@ mod tests {
         let table = render(&Data::of(&[("one", Product::Kafka, 799.0), ("one", Product::Pulsar, 800.0)]));
         assert!(table.contains("| 16 lanes ÷ plain | ≥0.8 | – | **0.79**✗ | 0.80 | – |"), "{table}");
         assert!(table.ends_with("|\n\n- Commit of these figures: 0123e456.\n"), "{table}");
+    }
+
+    #[test]
+    fn postgres_has_its_own_table() {
+        let table = render(&Data::of(&[("pgqueue-one", Product::Postgres, 799.0)]));
+        assert!(table.contains("| One message per transaction ÷ pgmq | ≥0.8 | **0.79**✗ |\n"), "{table}");
+        assert!(!table.contains("Regression checks"), "{table}");
     }
 
     #[test]

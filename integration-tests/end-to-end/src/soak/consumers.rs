@@ -81,6 +81,7 @@ pub(crate) async fn start(driver: Arc<Driver>, plan: Plan) -> Box<dyn Soak> {
         Product::Kafka => &[kafka::TOPIC],
         Product::Pulsar => &[pulsar::TOPIC],
         Product::RocketMq => &[rocketmq::TOPIC],
+        Product::PgQueue => &[],
     };
     let subscriptions = Vec::from_iter(
         sources.iter().map(|&source| Subscription::new(CONSUMER, source).expect("valid names")),
@@ -91,6 +92,7 @@ pub(crate) async fn start(driver: Arc<Driver>, plan: Plan) -> Box<dyn Soak> {
         Product::Kafka => kafka::profile(&driver, &servers, plan.seed),
         Product::Pulsar => pulsar::profile(&servers, plan.is_long()),
         Product::RocketMq => rocketmq::profile(&servers).await,
+        Product::PgQueue => unreachable!("only the operations soak runs on PostgreSQL's queue"),
     };
     let db = servers.postgres.schema("soak").await;
     db.run(EFFECTS).await;

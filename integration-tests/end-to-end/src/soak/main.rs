@@ -55,7 +55,7 @@ struct Args {
     /// How many consecutive seeds to run with --operations (default: 10; with --seed 1)
     #[arg(long, requires = "operations", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// Use only this broker: rabbitmq, kafka, pulsar or rocketmq; with --outage also sqlqueue or rabbitmq_classic
+    /// Use only this broker: rabbitmq, kafka, pulsar or rocketmq; with --operations also pgqueue; with --outage also sqlqueue or rabbitmq_classic
     #[arg(long)]
     product: Option<String>,
     /// How long to inject faults (default: 10; with --services 5)
@@ -145,7 +145,7 @@ async fn operations(args: &Args) -> bool {
     let database = args.database.unwrap_or(DatabaseKind::Postgres);
     let storage = if args.stored_failures { " --stored-failures" } else { "" };
     let mut has_passed = true;
-    for product in args.select(&Product::ALL, Product::name) {
+    for product in args.select(&[&Product::ALL[..], &[Product::PgQueue]].concat(), Product::name) {
         let broker = Arc::new(OrderedBroker::start(product, args.stored_failures).await);
         let jobs = (0..count).map(|offset| {
             let (seed, broker) = (first.wrapping_add(offset), Arc::clone(&broker));

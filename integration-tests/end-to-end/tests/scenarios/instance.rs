@@ -13,7 +13,15 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) async fn start(service: Service<PgInbox>) -> Self {
-        let mut instance = Self { handle: service.handle(), task: tokio::spawn(service.run()) };
+        Self::spawn(service).started().await
+    }
+
+    pub(crate) fn spawn(service: Service<PgInbox>) -> Self {
+        Self { handle: service.handle(), task: tokio::spawn(service.run()) }
+    }
+
+    pub(crate) async fn started(self) -> Self {
+        let mut instance = self;
         let has_started = timeout(TIMEOUT, instance.handle.started()).await;
         assert!(has_started.is_ok(), "{:?}", instance.handle.not_ready());
         assert!(has_started.unwrap(), "{:?}", (&mut instance.task).await);

@@ -11,6 +11,7 @@ mod instance;
 mod killed;
 mod mutations;
 mod ordered;
+mod pgqueue;
 mod postgres_faults;
 mod python_orders;
 mod relay_cases;

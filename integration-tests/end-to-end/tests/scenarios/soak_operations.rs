@@ -31,6 +31,7 @@ mod stored {
     use super::*;
 
     on_brokers!("--stored-failures"; rabbitmq: "rabbitmq", kafka: "kafka", pulsar: "pulsar", rocketmq: "rocketmq");
+    on_brokers!("--stored-failures"; pgqueue: "pgqueue");
     on_brokers!("--stored-failures --database mysql"; kafka_mysql: "kafka", rocketmq_mysql: "rocketmq");
     on_brokers!("--stored-failures --database mariadb"; rabbitmq_mariadb: "rabbitmq");
 }

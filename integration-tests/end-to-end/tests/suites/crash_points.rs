@@ -20,7 +20,7 @@ use aftercommit_end_to_end::crash_harness::RunEnd;
 use aftercommit_end_to_end::inbox_fixtures::{FLAVORS, MySqlInboxFixture, PostgresInboxFixture};
 use futures_util::future::BoxFuture;
 use test_support::suites::{AnyInboxFixture, AnyStore};
-use test_support::{kafka, pulsar, rocketmq};
+use test_support::{kafka, pgqueue, pulsar, rocketmq};
 
 use crate::support::{DEADLINE, TestResult};
 use fixture::Fixture;
@@ -61,6 +61,13 @@ pub(crate) fn trials() -> Vec<Trial> {
         all.extend(moves::in_memory(&inbox_fixture));
     }
     all.extend(moves::trials(servers));
+    let pgqueue: Arc<dyn BrokerFixture> = Arc::new(pgqueue::Fixture);
+    let inbox_fixture = AnyInboxFixture::new(PostgresInboxFixture::Sqlx, AnyStore::full);
+    let on_pgqueue = at_every_seam(&pgqueue, &inbox_fixture)
+        .into_iter()
+        .chain(moves::without_tiers(&pgqueue, &inbox_fixture));
+    // It keeps no failures itself.
+    all.extend(on_pgqueue.filter(|trial| trial.name().starts_with("stored::")));
     all
 }
 

@@ -12,7 +12,7 @@ use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_pulsar::SubscriptionType;
 use aftercommit_rabbitmq::QueueType;
 use test_support::suites::{self, AnyInboxFixture, AnyOutboxFixture, AnyStore};
-use test_support::{kafka, memory, pulsar, rabbitmq, rocketmq, sql, sqlqueue};
+use test_support::{kafka, memory, pgqueue, pulsar, rabbitmq, rocketmq, sql, sqlqueue};
 
 use crate::support::under;
 
@@ -24,6 +24,7 @@ pub(crate) fn trials() -> impl Iterator<Item = Trial> {
         ("on_memory", with_each_database(memory)),
         ("on_memory", with_plain_transactions(memory)),
         ("on_sqlqueue", with_each_database(sqlqueue::Fixture)),
+        ("on_pgqueue", with_each_database(pgqueue::Fixture)),
         ("on_rabbitmq", with_each_database(rabbitmq::Fixture { queue_type: QueueType::Quorum })),
         ("on_rabbitmq_classic", with_each_database(rabbitmq::Fixture { queue_type: QueueType::Classic })),
         ("on_kafka", with_each_database(kafka::Fixture::default())),

@@ -51,7 +51,8 @@ impl MySqlSession {
         const CALL: &str = "confirming that an inbox record is durable";
         self.phase.expect(&[Phase::Idle], CALL)?;
         let [before, after] = detect_interruption();
-        let sql = format!("{}; {}; {before}; {COMMIT}; {after}", own_write(), self.shared.sql.require_durable);
+        let sql =
+            format!("{}; {}; {before}; {COMMIT}; {after}", own_write(), self.shared.sql.require_durable);
         // The message is not at fault, whatever the error.
         let result = match self.try_script(&sql).await {
             Ok(rows) if rows.is_empty() => Ok(()),

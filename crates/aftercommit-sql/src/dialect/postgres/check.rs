@@ -114,13 +114,42 @@ pub(super) async fn durability(
     Ok(options.accepted.findings(settings.unsafe_settings().chain(unlogged)))
 }
 
+/// The settings, missing privileges and open grants that threaten the broker's tables.
+#[cfg(feature = "pgqueue")]
+pub(super) async fn of_broker(
+    conn: &mut PgConnection,
+    options: &PgInboxOptions,
+    place: &str,
+    tables: &[String],
+) -> Result<Vec<Finding>, sqlx::Error> {
+    let mut conn = conn.begin().await?;
+    let settings = Settings::read(&sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await?)?;
+    let names = Vec::from_iter(tables.iter().map(String::as_str));
+    // The broker raises that setting in each of its transactions.
+    let of_server = settings.unsafe_settings().filter(|(name, _)| *name != "synchronous_commit");
+    let mut findings = options.accepted.findings(of_server.chain(unlogged(&mut conn, &names).await?));
+    if let Some(error) = settings.can_write().err().filter(|error| !error.is_retryable()) {
+        findings.push(Finding::refuse(place, error.to_string(), "use another database as the broker"));
+    }
+    let each = names.iter().flat_map(|table| READ_WRITE.iter().map(|privilege| (*table, *privilege)));
+    let (names, privileges): (Vec<_>, Vec<_>) = each.unzip();
+    if let Some(missing) = missing_privilege(&mut conn, &names, &privileges).await? {
+        let fix = "grant SELECT, INSERT, UPDATE and DELETE on each aftercommit_queue table";
+        findings.push(Finding::refuse(place, missing, fix));
+    }
+    findings.extend(grants::finding(&mut conn, place, tables).await?);
+    conn.rollback().await?;
+    Ok(findings)
+}
+
 /// Grants that expose the tables. It needs a transaction for the same reason as [`run`].
 pub(super) async fn open_grants(
     conn: &mut PgConnection,
     tables: &Tables,
 ) -> Result<Option<Finding>, sqlx::Error> {
     let mut conn = conn.begin().await?;
-    let found = grants::finding(&mut conn, &migrate::all_tables(tables)).await?;
+    let found =
+        grants::finding(&mut conn, "the inbox and outbox tables", &migrate::all_tables(tables)).await?;
     conn.rollback().await?;
     Ok(found)
 }

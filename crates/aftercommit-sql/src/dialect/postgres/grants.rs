@@ -40,6 +40,7 @@ pub(super) async fn close(conn: &mut PgConnection, created: &[String]) -> Result
 /// Grants on existing tables are only reported, because the application's own role may depend on them.
 pub(super) async fn finding(
     conn: &mut PgConnection,
+    place: &str,
     tables: &[String],
 ) -> Result<Option<Finding>, sqlx::Error> {
     let what = "they are granted to PUBLIC or to a web API's role, whose users may be able to read payloads, forge events or delete records";
@@ -47,7 +48,7 @@ pub(super) async fn finding(
         let fix = format!(
             "make sure that the application's role has its own grants, then run as their owner: {revocation}"
         );
-        Finding::warn("the inbox and outbox tables", what, fix)
+        Finding::warn(place, what, fix)
     };
     Ok(select(conn, OPEN_GRANTS, tables).await?.pop().map(finding))
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use sqlx::postgres::PgPool;
 
 use super::installation::Installation;
-use super::notifier::PgNotifier;
+use super::notifier::{PgNotifier, WHOLE_TABLE};
 use super::options::PgInboxOptions;
 use super::servers::Servers;
 use super::time_settings::TimeSettingsCache;
@@ -47,14 +47,14 @@ impl PgInbox {
     /// Notifies the relays of other processes, in the background.
     pub(super) fn notify_relays(&self) {
         if let Some(installed) = self.0.installation.get() {
-            return self.notifier(installed).notify(&self.0.pool);
+            return self.notifier(installed).notify(&self.0.pool, WHOLE_TABLE);
         }
         // The application has appended with its own SQL, so the store has yet to find its schema.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let inbox = self.clone();
         runtime.spawn(async move {
             if let Ok(installed) = inbox.installation().await {
-                inbox.notifier(&installed).notify(&inbox.0.pool);
+                inbox.notifier(&installed).notify(&inbox.0.pool, WHOLE_TABLE);
             }
         });
     }

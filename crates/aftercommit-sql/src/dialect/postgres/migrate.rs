@@ -81,7 +81,7 @@ impl PgInboxOptions {
 }
 
 /// IF NOT EXISTS cannot skip an unnamed index, and would lock the table of a named one.
-fn if_missing(relation: &str, sql: &str) -> String {
+pub(super) fn if_missing(relation: &str, sql: &str) -> String {
     format!("IF to_regclass('{relation}') IS NULL THEN\n{sql}END IF;\n")
 }
 

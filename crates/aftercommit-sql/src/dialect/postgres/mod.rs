@@ -12,6 +12,8 @@ mod migrate;
 pub(crate) mod notifier;
 mod options;
 mod outbox;
+#[cfg(feature = "pgqueue")]
+pub mod pgqueue;
 mod pooler;
 mod prepared;
 mod proof;

@@ -19,7 +19,7 @@ use super::servers::{TIMEOUT, address};
 use super::store::closed_on_drop;
 use crate::sharing::lock;
 
-/// The payload is `table` or `schema.table`. A second line may name the sender.
+/// The payload is `table` or `schema.table`. A second line may name the sender, and a third its [`Subjects`].
 const CHANNEL: &str = "aftercommit";
 
 /// The least time between two notifications. A woken relay polls quickly for longer than this.
@@ -30,16 +30,21 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 const FIRST_RECONNECT: Duration = Duration::from_millis(250);
 
+/// The parts of a table that have changed, one bit for each.
+pub(super) type Subjects = u64;
+
+pub(super) const WHOLE_TABLE: Subjects = Subjects::MAX;
+
 /// Sends and receives the notifications about one table. For aftercommit's own crates; exempt from semver.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PgNotifier {
     table: String,
     qualified: String,
-    /// The payload of this notifier's own notifications.
+    /// The start of this notifier's own payloads.
     payload: String,
-    /// `Some` while a task sends notifications, with whether another one is wanted.
-    sending: Arc<Mutex<Option<bool>>>,
+    /// `Some` while a task sends notifications, with the subjects of the next one.
+    sending: Arc<Mutex<Option<Subjects>>>,
 }
 
 impl PgNotifier {
@@ -52,18 +57,24 @@ impl PgNotifier {
     }
 
     /// Sends a notification in the background: at once, or together with others when the batch interval ends.
-    pub fn notify(&self, pool: &PgPool) {
+    pub(super) fn notify(&self, pool: &PgPool, subjects: Subjects) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let is_sending = lock(&self.sending).replace(true).is_some();
+        let is_sending = {
+            let mut sending = lock(&self.sending);
+            let wanted = sending.unwrap_or_default() | subjects;
+            sending.replace(wanted).is_some()
+        };
         if is_sending {
             return;
         }
         let pool = pool.clone();
-        let sql = format!("SELECT pg_notify('{CHANNEL}', {})", Literal::text(&self.payload).into_sql());
+        let payload = self.payload.clone();
         // Also runs if the task's runtime shuts down, so that another runtime can send the next notification.
         let sending = scopeguard::guard(Arc::clone(&self.sending), |sending| *lock(&sending) = None);
         runtime.spawn(async move {
-            while take_request(&sending) {
+            while let Some(subjects) = take_request(&sending) {
+                let payload = Literal::text(&format!("{payload}\n{subjects:x}")).into_sql();
+                let sql = format!("SELECT pg_notify('{CHANNEL}', {payload})");
                 if let Err(error) = with_timeout(TIMEOUT, send(&pool, &sql)).await {
                     tracing::debug!(%error, "failed to send a notification; other processes rely on their polls");
                 }
@@ -78,7 +89,7 @@ impl PgNotifier {
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the future closes the connection.
-    pub async fn listen(&self, pool: &PgPool, wake: &(dyn Fn() + Sync)) {
+    pub async fn listen(&self, pool: &PgPool, wake: &(dyn Fn(Subjects) + Sync)) {
         let mut failures = 0;
         loop {
             let started = Instant::now();
@@ -98,7 +109,11 @@ impl PgNotifier {
         }
     }
 
-    async fn listen_once(&self, pool: &PgPool, wake: &(dyn Fn() + Sync)) -> Result<Ended, sqlx::Error> {
+    async fn listen_once(
+        &self,
+        pool: &PgPool,
+        wake: &(dyn Fn(Subjects) + Sync),
+    ) -> Result<Ended, sqlx::Error> {
         let server = pool.connect_options();
         let own_pool = PgPoolOptions::new().max_connections(1).max_lifetime(None).idle_timeout(None);
         let own_pool = own_pool.acquire_timeout(TIMEOUT).connect_lazy_with(PgConnectOptions::clone(&server));
@@ -108,14 +123,14 @@ impl PgNotifier {
             return Ok(Ended::Pooled);
         }
         with_timeout(TIMEOUT, listener.listen(CHANNEL)).await?;
-        wake();
+        wake(WHOLE_TABLE);
         // The pool may move to another host after a failover.
         while address(&pool.connect_options()) == address(&server) {
             let check_at = Instant::now() + CHECK_INTERVAL;
             while let Ok(received) = timeout_at(check_at, listener.try_recv()).await {
                 let Some(notification) = received? else { return Ok(Ended::Disconnected) };
-                if self.is_woken_by(notification.payload()) {
-                    wake();
+                if let Some(subjects) = self.subjects_of(notification.payload()) {
+                    wake(subjects);
                 }
             }
             with_timeout(TIMEOUT, sqlx::raw_sql("SELECT").execute(&mut listener)).await?;
@@ -123,9 +138,13 @@ impl PgNotifier {
         Ok(Ended::Disconnected)
     }
 
-    fn is_woken_by(&self, payload: &str) -> bool {
-        let table = payload.lines().next().unwrap_or_default();
-        payload != self.payload && (table == self.table || table == self.qualified)
+    /// Returns `None` for this notifier's own notifications, and for those about other tables.
+    fn subjects_of(&self, payload: &str) -> Option<Subjects> {
+        let table = payload.lines().next()?;
+        let is_for_us =
+            !payload.starts_with(&self.payload) && (table == self.table || table == self.qualified);
+        let subjects = payload.lines().nth(2).and_then(|line| Subjects::from_str_radix(line, 16).ok());
+        is_for_us.then(|| subjects.unwrap_or(WHOLE_TABLE))
     }
 }
 
@@ -134,12 +153,12 @@ enum Ended {
     Disconnected,
 }
 
-/// Returns whether a notification is wanted. If not, the task ends.
-fn take_request(sending: &Mutex<Option<bool>>) -> bool {
+/// Returns the subjects of the next notification. Without any, the task ends.
+fn take_request(sending: &Mutex<Option<Subjects>>) -> Option<Subjects> {
     let mut sending = lock(sending);
-    let is_wanted = *sending == Some(true);
-    *sending = is_wanted.then_some(false);
-    is_wanted
+    let wanted = sending.filter(|subjects| *subjects != 0);
+    *sending = wanted.map(|_| 0);
+    wanted
 }
 
 async fn send(pool: &PgPool, sql: &str) -> Result<(), sqlx::Error> {
@@ -158,10 +177,11 @@ mod tests {
         let notifier = PgNotifier::new("shop", "outbox_events");
         let other = PgNotifier::new("shop", "outbox_events");
         for payload in ["outbox_events", "shop.outbox_events", &other.payload] {
-            assert!(notifier.is_woken_by(payload), "{payload}");
+            assert_eq!(notifier.subjects_of(payload), Some(WHOLE_TABLE), "{payload}");
         }
+        assert_eq!(notifier.subjects_of(&format!("{}\n1f", other.payload)), Some(31));
         for payload in ["", "mail.outbox_events", "shop.old_outbox_events", &notifier.payload] {
-            assert!(!notifier.is_woken_by(payload), "{payload}");
+            assert_eq!(notifier.subjects_of(payload), None, "{payload}");
         }
     }
 }

@@ -241,7 +241,7 @@ impl OutboxStore for PgOutbox {
         let listen = async {
             // The relay's check has found the tables.
             if let Ok(installed) = self.inbox.installation().await {
-                self.inbox.notifier(&installed).listen(self.pool(), &|| relay.wake()).await;
+                self.inbox.notifier(&installed).listen(self.pool(), &|_| relay.wake()).await;
             }
         };
         futures_util::future::join(self.inbox.sharing().forward_wake_ups(&relay), listen).await;

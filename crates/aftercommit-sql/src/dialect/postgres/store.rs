@@ -348,7 +348,7 @@ impl PgInbox {
         Ok(())
     }
 
-    async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
+    pub(super) async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
         let Shared { pool, servers, .. } = &*self.0;
         let tried = pool.connect_options();
         let source = match pool.acquire().await {

@@ -12,7 +12,7 @@ use test_support::proxy::{Action, find, intercept};
 use super::expect_new;
 
 /// The roles that have a privilege on one of the schema's tables, columns or sequences.
-fn grantees(node: &Node, schema: &str) -> String {
+pub(super) fn grantees(node: &Node, schema: &str) -> String {
     let sql = format!(
         "SELECT string_agg(DISTINCT role, ' ') FROM unnest('{{anon,authenticated,reports,stranger}}'::text[]) AS role, pg_class \
          WHERE relnamespace = '{schema}'::regnamespace AND relname <> 'own' AND CASE relkind \

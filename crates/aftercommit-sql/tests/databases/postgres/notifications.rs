@@ -176,7 +176,7 @@ async fn private_server_is_listened_to_after_a_restart_but_not_through_a_pooler(
     relay.until(async {}).await.unwrap();
 
     let notifier = PgNotifier::new("public", "outbox_events");
-    within(HOUR / 60, "the listener to end", notifier.listen(pooled.pool(), &|| {})).await;
+    within(HOUR / 60, "the listener to end", notifier.listen(pooled.pool(), &|_| {})).await;
     assert!(
         sqlx::raw_sql("SELECT pg_listening_channels()").fetch_all(pooled.pool()).await.unwrap().is_empty()
     );

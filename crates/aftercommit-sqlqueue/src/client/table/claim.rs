@@ -1,8 +1,8 @@
 //! Claims, renews and repairs leases.
 
-use aftercommit_core::Message;
 use std::collections::HashMap;
 
+use aftercommit_queue::{Claim, Claimed, Lease, millis};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
@@ -11,41 +11,23 @@ use crate::client::clock;
 use crate::client::write::Write;
 use crate::message::decode;
 
-/// Identifies one claim, and proves ownership of its leases.
-pub(crate) type Token = [u8; 16];
-
 /// Leases the oldest messages that are ready.
-pub(crate) struct Claim {
+pub(crate) struct ClaimRows {
     pub(crate) queue: i64,
-    pub(crate) token: Token,
-    /// If set, nothing is claimed while the queue is leased with a token that starts differently.
-    pub(crate) reader: Option<[u8; 8]>,
-    /// For an ordered source, the positions whose leases it renews. See [`MUST_WAIT`].
-    pub(crate) held: Option<Vec<i64>>,
-    pub(crate) limit: i64,
-    /// No further message is claimed once the bodies have this many bytes.
-    pub(crate) bytes: Option<usize>,
-    /// Milliseconds.
-    pub(crate) visibility: i64,
+    pub(crate) claim: Claim,
 }
 
-/// A claimed row.
-pub(crate) struct Claimed {
-    pub(crate) position: i64,
-    pub(crate) is_redelivery: bool,
+/// It is decoded after the write lock is released.
+pub(crate) struct ClaimedRow {
+    position: i64,
+    is_redelivery: bool,
     row: SqliteRow,
 }
 
-impl Claimed {
-    pub(crate) fn message(&self) -> Message {
-        decode(&self.row)
+impl ClaimedRow {
+    pub(crate) fn decode(&self) -> Claimed {
+        Claimed { position: self.position, is_redelivery: self.is_redelivery, message: decode(&self.row) }
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lease {
-    pub(crate) position: i64,
-    pub(crate) token: Token,
 }
 
 /// Makes expired leases and delays ready in their original order. The limit bounds how long the write lock is held.
@@ -67,10 +49,7 @@ pub(super) const SIZES: &str = "SELECT coalesce(length(c.body), 0) FROM aftercom
 const ANY_TOKEN: &str = "SELECT token FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > 0 AND token IS NOT NULL LIMIT 1";
 
-/// An ordered source claims only while the queue's unexpired leases are exactly those that it holds. If one of its own
-/// has expired, the next renewal either keeps or loses them all.
-///
-/// A delay does not count, because an early event is delayed to let its predecessor pass.
+/// The rule of [`Claim::held`].
 pub(super) const MUST_WAIT: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > ?2 AND token IS NOT NULL \
     AND (substr(token, 1, 8) != ?3 OR position NOT IN (SELECT value FROM json_each(?4)))) \
@@ -80,9 +59,9 @@ pub(super) const MUST_WAIT: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_que
 const CONTENTS: &str = "SELECT c.* FROM json_each(?1) AS claimed \
     JOIN aftercommit_queue_contents AS c ON c.position = claimed.value ORDER BY c.position";
 
-impl Claim {
+impl ClaimRows {
     async fn must_wait(&self, conn: &mut SqliteConnection, now: i64) -> Result<bool, sqlx::Error> {
-        let (Some(reader), Some(held)) = (&self.reader, &self.held) else { return Ok(false) };
+        let (Some(reader), Some(held)) = (&self.claim.reader, &self.claim.held) else { return Ok(false) };
         let held = serde_json::Value::from(held.as_slice()).to_string();
         sqlx::query_scalar(MUST_WAIT)
             .bind(self.queue)
@@ -95,16 +74,16 @@ impl Claim {
 
     /// How many of the ready messages to claim.
     async fn count(&self, conn: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
-        if let Some(reader) = &self.reader {
+        if let Some(reader) = &self.claim.reader {
             let holder: Option<Vec<u8>> =
                 sqlx::query_scalar(ANY_TOKEN).bind(self.queue).fetch_optional(&mut *conn).await?;
             if holder.is_some_and(|token| !token.starts_with(reader)) {
                 return Ok(0);
             }
         }
-        let Some(mut room) = self.bytes else { return Ok(self.limit) };
-        let sizes: Vec<u32> =
-            sqlx::query_scalar(SIZES).bind(self.queue).bind(self.limit).fetch_all(conn).await?;
+        let limit = i64::try_from(self.claim.limit).unwrap_or(i64::MAX);
+        let Some(mut room) = self.claim.bytes else { return Ok(limit) };
+        let sizes: Vec<u32> = sqlx::query_scalar(SIZES).bind(self.queue).bind(limit).fetch_all(conn).await?;
         let mut count = 0;
         for size in sizes {
             if room == 0 {
@@ -117,24 +96,24 @@ impl Claim {
 }
 
 #[async_trait]
-impl Write for Claim {
-    type Answer = Vec<Claimed>;
+impl Write for ClaimRows {
+    type Answer = Vec<ClaimedRow>;
 
-    async fn run(&self, conn: &mut SqliteConnection) -> Result<Vec<Claimed>, sqlx::Error> {
+    async fn run(&self, conn: &mut SqliteConnection) -> Result<Vec<ClaimedRow>, sqlx::Error> {
         // Read under the write lock, so that a claim never uses an earlier time than its predecessor.
         let now = clock::now();
         if self.must_wait(conn, now).await? {
             return Ok(Vec::new());
         }
-        // An ordered source ends all of another's leases or none, so that the other cannot resume with a gap.
+        // An ordered source ends all of another's leases.
         let due = || sqlx::query(DUE).bind(self.queue).bind(now);
-        while due().execute(&mut *conn).await?.rows_affected() > 0 && self.held.is_some() {}
+        while due().execute(&mut *conn).await?.rows_affected() > 0 && self.claim.held.is_some() {}
         let limit = self.count(conn).await?;
         let claimed = sqlx::query_as(CLAIM)
             .bind(self.queue)
             .bind(now)
-            .bind(self.visibility)
-            .bind(&self.token[..])
+            .bind(millis(self.claim.visibility))
+            .bind(&self.claim.token[..])
             .bind(limit)
             .fetch_all(&mut *conn)
             .await?;
@@ -147,7 +126,7 @@ impl Write for Claim {
         let claimed = rows.into_iter().map(|row| {
             let position = row.try_get("position")?;
             let is_redelivery = deliveries.get(&position).is_some_and(|count| *count > 1);
-            Ok(Claimed { position, is_redelivery, row })
+            Ok(ClaimedRow { position, is_redelivery, row })
         });
         claimed.collect()
     }

@@ -2,11 +2,11 @@
 
 use aftercommit_core::progress::Position;
 use aftercommit_core::{Binding, Subscription};
+use aftercommit_queue::topology::{Inspection, dead_letter_queue};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 
 use crate::client::clock;
-use crate::topology::{Inspection, dead_letter_queue};
 
 /// The message counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,6 +115,9 @@ pub(crate) async fn inspect(
             unbound.push(binding.clone());
         }
     }
-    let shared = sqlx::query_scalar(SHARED).fetch_one(conn).await?;
-    Ok(Inspection { source, dead_letters, unbound, shared })
+    Ok(Inspection { source, dead_letters, unbound })
+}
+
+pub(crate) async fn has_other_tables(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+    sqlx::query_scalar(SHARED).fetch_one(conn).await
 }

@@ -1,24 +1,17 @@
 use aftercommit_core::Binding;
+use aftercommit_queue::{Envelope, Routed};
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
+use time::OffsetDateTime;
 
 use crate::client::clock;
 use crate::client::write::Write;
-use crate::message::Envelope;
 
 /// Inserts a message into every queue that its destination routes to.
 pub(crate) struct Publish {
     pub(crate) exchange: String,
     pub(crate) routing_key: String,
     pub(crate) envelope: Envelope,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Routed {
-    /// Holds the position of the first copy.
-    Stored(i64),
-    NoRoute,
-    NoExchange,
 }
 
 const MESSAGE: &str = "INSERT INTO aftercommit_queue_messages (queue) \
@@ -65,7 +58,7 @@ impl Write for Publish {
 impl Publish {
     async fn insert_contents(&self, conn: &mut SqliteConnection, position: i64) -> Result<(), sqlx::Error> {
         let message = &self.envelope.message;
-        let occurred = self.envelope.occurred();
+        let occurred = message.occurred_at;
         sqlx::query(CONTENTS)
             .bind(position)
             .bind(clock::now())
@@ -77,9 +70,9 @@ impl Publish {
             .bind(&message.aggregate_id)
             .bind(&message.trace_id)
             .bind(&message.correlation_id)
-            .bind(occurred.map(|(seconds, ..)| seconds))
-            .bind(occurred.map(|(_, nanos, _)| nanos))
-            .bind(occurred.map(|(.., offset)| offset))
+            .bind(occurred.map(OffsetDateTime::unix_timestamp))
+            .bind(occurred.map(OffsetDateTime::nanosecond))
+            .bind(occurred.map(|at| at.offset().whole_seconds()))
             .bind(message.key.as_deref())
             .bind(&self.envelope.headers)
             .bind(&self.envelope.native)

@@ -1,9 +1,9 @@
 //! Ends leases. Every statement checks the claim's token.
 
+use aftercommit_queue::Lease;
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
-use super::claim::Lease;
 use crate::client::clock;
 use crate::client::write::Write;
 
@@ -24,9 +24,9 @@ impl Write for Ack {
     }
 }
 
-/// Releases a message for redelivery, optionally after a delay. Returns whether the lease was still held.
+/// Releases messages for redelivery, optionally after a delay. Returns how many of the leases were still held.
 pub(crate) struct Release {
-    pub(crate) lease: Lease,
+    pub(crate) leases: Vec<Lease>,
     /// Milliseconds.
     pub(crate) after: Option<i64>,
 }
@@ -36,51 +36,26 @@ pub(super) const RELEASE: &str = "UPDATE aftercommit_queue_messages SET visible_
 
 #[async_trait]
 impl Write for Release {
-    type Answer = bool;
+    type Answer = usize;
 
-    async fn run(&self, conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
+    async fn run(&self, conn: &mut SqliteConnection) -> Result<usize, sqlx::Error> {
         let due = self.after.map_or(0, |after| clock::now().saturating_add(after));
-        release(conn, &self.lease, due, self.after.unwrap_or_default()).await
-    }
-
-    fn makes_visible(is_held: &bool) -> bool {
-        *is_held
-    }
-}
-
-async fn release(
-    conn: &mut SqliteConnection,
-    lease: &Lease,
-    due: i64,
-    hidden_for: i64,
-) -> Result<bool, sqlx::Error> {
-    let done = sqlx::query(RELEASE)
-        .bind(lease.position)
-        .bind(&lease.token[..])
-        .bind(due)
-        .bind(hidden_for)
-        .execute(conn)
-        .await?;
-    Ok(done.rows_affected() == 1)
-}
-
-/// Releases all unsettled messages of a source.
-pub(crate) struct ReleaseAll(pub(crate) Vec<Lease>);
-
-#[async_trait]
-impl Write for ReleaseAll {
-    type Answer = ();
-
-    async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
-        for lease in &self.0 {
-            // A lost lease needs no release: its message is ready or claimed by another source.
-            release(conn, lease, 0, 0).await?;
+        let mut released = 0;
+        for lease in &self.leases {
+            let done = sqlx::query(RELEASE)
+                .bind(lease.position)
+                .bind(&lease.token[..])
+                .bind(due)
+                .bind(self.after.unwrap_or_default())
+                .execute(&mut *conn)
+                .await?;
+            released += usize::from(done.rows_affected() == 1);
         }
-        Ok(())
+        Ok(released)
     }
 
-    fn makes_visible((): &()) -> bool {
-        true
+    fn makes_visible(released: &usize) -> bool {
+        *released > 0
     }
 }
 

@@ -30,7 +30,9 @@ impl Program {
         )?;
         let broker = match target.product {
             Product::Kafka => format!("{}&group={}", target.broker_url(), group(name)),
-            Product::RabbitMq | Product::Pulsar | Product::RocketMq => target.broker_url(),
+            Product::RabbitMq | Product::Pulsar | Product::RocketMq | Product::Postgres => {
+                target.broker_url()
+            }
         };
         // `cargo xtask bench` builds it next to this program.
         let mut command = Command::new(std::env::current_exe()?.with_file_name("aftercommit"));

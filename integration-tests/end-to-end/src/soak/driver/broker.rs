@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_conformance::proxy::Proxy;
-use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
+use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::node::{self, Private};
 
@@ -17,6 +17,8 @@ pub(crate) enum Product {
     Kafka,
     Pulsar,
     RocketMq,
+    /// Only for the operations soak.
+    PgQueue,
 }
 
 impl Product {
@@ -29,6 +31,7 @@ impl Product {
             Self::Kafka => "kafka",
             Self::Pulsar => "pulsar",
             Self::RocketMq => "rocketmq",
+            Self::PgQueue => "pgqueue",
         }
     }
 }
@@ -38,6 +41,7 @@ pub(crate) enum Node {
     Kafka(Private<kafka::Node>),
     Pulsar(Private<pulsar::Node>),
     RocketMq(Private<rocketmq::Node>),
+    PgQueue(Private<postgres::Node>),
 }
 
 /// Calls a method that all nodes have, although they share no trait.
@@ -48,6 +52,7 @@ macro_rules! call {
             Node::Kafka(node) => node.call(|node| node.$method()).await,
             Node::Pulsar(node) => node.call(|node| node.$method()).await,
             Node::RocketMq(node) => node.call(|node| node.$method()).await,
+            Node::PgQueue(node) => panic!("no soak disrupts the broker at {}", node.url()),
         }
     };
 }
@@ -88,6 +93,10 @@ impl PrivateBroker {
             Product::RocketMq => {
                 let node = node::rocketmq(settings).await;
                 (node.url(), node.port(), (0, node.port()), Node::RocketMq(node))
+            }
+            Product::PgQueue => {
+                let node = node::postgres(settings).await;
+                (node.url(), node.port(), (0, node.port()), Node::PgQueue(node))
             }
         };
         let proxy = Proxy::start_on(advertised, (Ipv4Addr::LOCALHOST, upstream).into()).expect("a free port");

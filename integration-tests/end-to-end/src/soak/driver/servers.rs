@@ -31,7 +31,7 @@ pub(crate) struct Servers {
 impl Servers {
     pub(crate) async fn start(product: Product, subscriptions: Vec<Subscription>) -> Self {
         let settings = match product {
-            Product::RabbitMq => "",
+            Product::RabbitMq | Product::PgQueue => "",
             // Allows short sessions and disables the initial rebalance delay.
             Product::Kafka => "group.min.session.timeout.ms=500\ngroup.initial.rebalance.delay.ms=0\n",
             // The broker disconnects a member after one to two seconds of silence, which is shorter than a freeze. The bookie
@@ -50,7 +50,7 @@ impl Servers {
                 (connect(&url).await, Some(Arc::new(operator)))
             }
             Node::RocketMq(_) => (connect_with(&broker.url, PUBLISH_WITHIN).await, None),
-            Node::RabbitMq(_) | Node::Pulsar(_) => (connect(&broker.url).await, None),
+            Node::RabbitMq(_) | Node::Pulsar(_) | Node::PgQueue(_) => (connect(&broker.url).await, None),
         };
         let client = client.expect("a running broker");
         for subscription in &subscriptions {
@@ -64,6 +64,7 @@ impl Servers {
         for subscription in &self.subscriptions {
             let (source, consumer) = (subscription.source.clone(), subscription.consumer.to_string());
             let left = match &self.broker.node {
+                Node::PgQueue(_) => unreachable!("only the operations soak runs on PostgreSQL's queue"),
                 Node::RabbitMq(node) => node.check_empty(&source).await.err(),
                 Node::Kafka(_) => {
                     let lag = self.kafka(move |it| it.lag(&format!("{source}.{consumer}"), &source)).await?;
@@ -100,6 +101,7 @@ impl Servers {
             Node::Pulsar(_) => {
                 self.pulsar(move |it| it.backlog(&dead.name, &consumer)).await?.entries.try_into()
             }
+            Node::PgQueue(_) => unreachable!("only the operations soak runs on PostgreSQL's queue"),
             Node::RocketMq(_) => panic!("RocketMQ's dead letters are read without a count"),
         };
         Ok(count.expect("a small count"))

@@ -24,11 +24,12 @@ impl OrderedBroker {
     pub(crate) async fn start(product: Product, stores_failures: bool) -> Self {
         let server = PrivateBroker::start(product, "").await;
         let mode = match product {
-            Product::RabbitMq | Product::Kafka => "",
+            Product::RabbitMq | Product::Kafka | Product::PgQueue => "",
             Product::Pulsar => "&subscription_type=failover",
             Product::RocketMq => "&fifo=true",
         };
         let [direct_url, instance_url] = [&server.url, &server.proxied_url].map(|url| format!("{url}{mode}"));
+        let stores_failures = stores_failures || product == Product::PgQueue;
         let failures = if stores_failures { FailureStorage::Database } else { FailureStorage::Broker };
         Self { product, failures, direct_url, instance_url, server }
     }
@@ -58,7 +59,7 @@ impl OrderedBroker {
 
     pub(super) fn partitions(&self, source: &str) -> Vec<Destination> {
         match self.product {
-            Product::RabbitMq => vec![Destination::new("").with_routing_key(source)],
+            Product::RabbitMq | Product::PgQueue => vec![Destination::new("").with_routing_key(source)],
             Product::RocketMq => vec![Destination::new(source); PARTITIONS],
             Product::Kafka | Product::Pulsar => (0..PARTITIONS)
                 .map(|partition| Destination::new(source).with_routing_key(partition.to_string()))
@@ -76,13 +77,15 @@ impl OrderedBroker {
         Duration::from_secs(match self.product {
             Product::RabbitMq | Product::Pulsar => 0,
             Product::Kafka => 10,
-            Product::RocketMq => 30,
+            Product::RocketMq | Product::PgQueue => 30,
         })
     }
 
     /// Fires when an instance sends this body to the broker, whatever the destination.
     pub(super) fn detect_publish(&self, body: &str) -> Trigger {
-        self.server.proxies[0].cut_after(Direction::ToServer, Pattern::bytes(body.as_bytes().to_vec()))
+        let in_hexadecimal = || body.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let sent: String = if self.product == Product::PgQueue { in_hexadecimal() } else { body.to_owned() };
+        self.server.proxies[0].cut_after(Direction::ToServer, Pattern::bytes(sent.into_bytes()))
     }
 
     /// Publishes as an instance would, to show that the trigger detects it.

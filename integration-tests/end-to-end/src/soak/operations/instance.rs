@@ -115,6 +115,8 @@ async fn consume<S: InboxStore<Connection: Statements> + RetentionStore>(
         } else {
             subscription.with_retry(retry)
         };
+        // The other brokers have their ordered mode from the URL or the queue.
+        subscription.requires_order = broker.product() == "pgqueue";
         let running = Consumer::new(store(), handler)
             .circuit_breaker()
             .retention(RETENTION)

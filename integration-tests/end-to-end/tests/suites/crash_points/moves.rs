@@ -78,6 +78,13 @@ pub(crate) fn in_memory(inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
     on(&format!("memory_{}", inbox_fixture.product()), &memory(), inbox_fixture, WITH_TIERS)
 }
 
+pub(crate) fn without_tiers(
+    broker: &Arc<dyn BrokerFixture>,
+    inbox_fixture: &Arc<AnyInboxFixture>,
+) -> Vec<Trial> {
+    on(broker.product(), broker, inbox_fixture, WITHOUT)
+}
+
 fn memory() -> Arc<dyn BrokerFixture> {
     Arc::new(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() })
 }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 /// The interval after a message was found. It doubles with each empty poll.
 const FIRST: Duration = Duration::from_millis(20);
 
-/// A write by this process ends the wait early. Writes by other processes are found only by polling.
+/// A change that the storage reports ends the wait early. Others are found only by polling.
 pub(super) struct PollBackoff {
     changes: watch::Receiver<u64>,
     next: Duration,
@@ -32,7 +32,7 @@ impl PollBackoff {
     pub(super) async fn wait(&mut self, longest: Duration) {
         let backoff = self.next.min(longest);
         self.next = (self.next * 2).min(longest);
-        // A timeout and a change both lead to another poll. The sender lives as long as the file.
+        // A timeout and a change both lead to another poll. The sender lives as long as the storage.
         drop(tokio::time::timeout(backoff, self.changes.changed()).await);
     }
 }

@@ -1,31 +1,34 @@
 //! Queue names and startup findings.
 
-use aftercommit_core::{Binding, Destination, Finding, Subscription};
+use aftercommit_core::{Binding, BrokerError, Destination, Finding, Subscription};
 
 /// Which parts of a subscription's topology exist.
 #[derive(Clone, Debug)]
-pub(crate) struct Inspection {
-    pub(crate) source: bool,
-    pub(crate) dead_letters: bool,
+pub struct Inspection {
+    /// The source queue.
+    pub source: bool,
+    /// The consumer's dead-letter queue.
+    pub dead_letters: bool,
     /// Bindings without a route to this queue.
-    pub(crate) unbound: Vec<Binding>,
-    /// Whether the file has tables other than the queue's.
-    pub(crate) shared: bool,
+    pub unbound: Vec<Binding>,
 }
 
 /// A consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on different
 /// messages.
-pub(crate) fn dead_letter_queue(subscription: &Subscription) -> String {
+#[must_use]
+pub fn dead_letter_queue(subscription: &Subscription) -> String {
     format!("{}.{}.dead", subscription.source, subscription.consumer)
 }
 
 /// The default exchange routes to any queue by name.
-pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
+#[must_use]
+pub fn dead_letter(subscription: &Subscription) -> Destination {
     Destination::new("").with_routing_key(dead_letter_queue(subscription))
 }
 
 /// Reports what threatens the delivery guarantee.
-pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<Finding> {
+#[must_use]
+pub fn findings(subscription: &Subscription, found: &Inspection) -> Vec<Finding> {
     let declare = "declare the subscription";
     let mut findings = Vec::new();
     let source = format!("queue {}", subscription.source);
@@ -42,12 +45,15 @@ pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<F
         );
         findings.push(Finding::refuse(&source, what, declare));
     }
-    if found.shared {
-        findings.push(Finding::warn(
-            "the queue file",
-            "the file contains other tables: their writers and the queue's block each other",
-            "give the queue a file of its own",
-        ));
-    }
     findings
+}
+
+/// The error for a queue that does not exist.
+#[must_use]
+pub fn missing(queue: &str) -> BrokerError {
+    BrokerError::Topology {
+        place: format!("queue {queue}"),
+        reason: "the queue does not exist; declare the subscription".to_owned(),
+        source: None,
+    }
 }

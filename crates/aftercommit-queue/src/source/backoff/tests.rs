@@ -1,8 +1,6 @@
-use aftercommit_core::{Broker as _, Destination, Message, Outgoing, Redelivery, Source, Subscription};
 use tokio::time::Instant;
 
 use super::*;
-use crate::{Config, SqlQueue};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -56,32 +54,4 @@ async fn change_between_poll_and_wait_is_not_missed() {
     changes.send_modify(|count| *count += 1);
     backoff.wait(HOUR).await;
     assert_eq!(start.elapsed(), Duration::ZERO);
-}
-
-async fn take(source: &mut Box<dyn Source>) -> aftercommit_core::Delivery {
-    source.recv(1).await.unwrap().into_iter().next().unwrap()
-}
-
-/// Covers each operation that can make a message visible.
-#[tokio::test]
-async fn operations_that_make_a_message_visible_signal_a_change() {
-    let folder = tempfile::tempdir().unwrap();
-    let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
-    let mut changes = queue.file().changes();
-    let mut changed = |what: &str| {
-        assert!(changes.has_changed().unwrap(), "{what} signalled no change");
-        changes.mark_unchanged();
-    };
-    let subscription = Subscription::new("billing", "orders").unwrap();
-    queue.declare(&subscription).await.unwrap();
-    changed("a declaration");
-    let to = Destination::new("").with_routing_key("orders");
-    queue.publisher().await.unwrap().publish(Outgoing::new(to, Message::new("x"))).await.unwrap();
-    changed("a publish");
-    let mut source = queue.source(&subscription).await.unwrap();
-    take(&mut source).await.release(Redelivery::Now).await.unwrap();
-    changed("a release");
-    let _unsettled = take(&mut source).await;
-    source.close().await.unwrap();
-    changed("a close");
 }

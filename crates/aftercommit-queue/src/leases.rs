@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::client::table::{Claimed, Lease, Token};
+use crate::storage::{Claimed, Lease, Token};
 
 /// The lease of one delivery.
 #[derive(Clone, Debug)]
@@ -70,9 +70,10 @@ impl Leases {
     }
 
     /// Adds claimed messages. An earlier lease on the same message is marked as lost.
-    pub(crate) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
+    pub(crate) fn put(&self, token: Token, claims: Vec<Claimed>) -> Vec<(Held, Claimed)> {
         let mut in_flight = self.lock();
-        let put = claims.into_iter().map(|(lease, claimed)| {
+        let put = claims.into_iter().map(|claimed| {
+            let lease = Lease { position: claimed.position, token };
             let lost = Arc::new(AtomicBool::new(false));
             let entry = InFlight { token: lease.token, lost: Arc::clone(&lost), ends: None };
             if let Some(before) = in_flight.insert(lease.position, entry) {

@@ -7,11 +7,8 @@ use aftercommit_core::budget::Charge;
 use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
-use crate::client::File;
-use crate::client::clock::millis;
-use crate::client::table::{Ack, Release};
-use crate::error::PRODUCT;
 use crate::leases::{Held, Leases};
+use crate::storage::QueueStorage;
 
 /// The maximum redelivery delay.
 pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -24,13 +21,18 @@ const CLOSED: &str = "the source was closed";
 pub(crate) struct QueueAcker {
     held: Held,
     leases: Arc<Leases>,
-    file: Arc<File>,
+    storage: Arc<dyn QueueStorage>,
     _charge: Charge,
 }
 
 impl QueueAcker {
-    pub(crate) const fn new(held: Held, leases: Arc<Leases>, file: Arc<File>, charge: Charge) -> Self {
-        Self { held, leases, file, _charge: charge }
+    pub(crate) const fn new(
+        held: Held,
+        leases: Arc<Leases>,
+        storage: Arc<dyn QueueStorage>,
+        charge: Charge,
+    ) -> Self {
+        Self { held, leases, storage, _charge: charge }
     }
 
     fn is_ours(&self) -> Result<(), SettleError> {
@@ -51,7 +53,7 @@ impl QueueAcker {
 impl Acker for QueueAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         self.is_ours()?;
-        let is_held = self.file.write(Ack(self.held.lease())).await?;
+        let is_held = self.storage.ack(self.held.lease()).await.map_err(SettleError::Backend)?;
         self.settled(is_held)
     }
 
@@ -60,15 +62,16 @@ impl Acker for QueueAcker {
             Redelivery::Now => None,
             Redelivery::After(delay) if delay > LONGEST_DELAY => {
                 return Err(SettleError::Unsupported {
-                    product: PRODUCT,
+                    product: self.storage.product(),
                     request: format!("delay a message for {delay:?}; the maximum is {LONGEST_DELAY:?}"),
                 });
             }
             // Rounded up, so that the message is never early.
-            Redelivery::After(delay) => Some(millis(delay) + 1),
+            Redelivery::After(delay) => Some(delay + Duration::from_millis(1)),
         };
         self.is_ours()?;
-        let is_held = self.file.write(Release { lease: self.held.lease(), after }).await?;
+        let is_held =
+            self.storage.release(vec![self.held.lease()], after).await.map_err(SettleError::Backend)?;
         self.settled(is_held)
     }
 

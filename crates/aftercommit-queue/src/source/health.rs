@@ -1,11 +1,10 @@
-//! A source's health. Reads and writes are tracked separately: a readable file may still be unwritable.
+//! A source's health. Reads and writes are tracked separately: a readable table may still be unwritable.
 
 use std::sync::{Mutex, PoisonError};
 
-use aftercommit_core::{Signal, chain};
+use aftercommit_core::{BoxError, Signal, chain};
 
 use super::fetch::Fetched;
-use crate::error::FileError;
 
 pub(super) struct SourceHealth {
     queue: String,
@@ -34,28 +33,26 @@ impl SourceHealth {
     /// Records the result of a fetch. An empty fetch does not show whether writes work.
     pub(super) fn observe(&self, fetched: &Fetched) {
         match fetched {
-            Fetched::Some(_) | Fetched::Held(_) => {
-                self.update(|state| (state.reading, state.writing) = (None, None))
-            }
+            Fetched::Some(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
             Fetched::Nothing => self.read(&Ok(true)),
             Fetched::Missing => self.read(&Ok(false)),
-            Fetched::NotRead(error) => self.update(|state| state.reading = Some(chain(error))),
-            Fetched::NotClaimed(error) => self.update(|state| state.writing = Some(chain(error))),
+            Fetched::NotRead(error) => self.update(|state| state.reading = Some(chain(&**error))),
+            Fetched::NotClaimed(error) => self.update(|state| state.writing = Some(chain(&**error))),
         }
     }
 
     /// Records the result of a read: whether the queue exists, or the error.
-    pub(super) fn read(&self, found: &Result<bool, FileError>) {
+    pub(super) fn read(&self, found: &Result<bool, BoxError>) {
         let reading = match found {
             Ok(true) => None,
             Ok(false) => Some(format!("queue {} does not exist; declare the subscription", self.queue)),
-            Err(error) => Some(chain(error)),
+            Err(error) => Some(chain(&**error)),
         };
         self.update(|state| state.reading = reading);
     }
 
-    pub(super) fn wrote<T>(&self, result: &Result<T, FileError>) {
-        let writing = result.as_ref().err().map(|error| chain(error));
+    pub(super) fn wrote<T>(&self, result: &Result<T, BoxError>) {
+        let writing = result.as_ref().err().map(|error| chain(&**error));
         self.update(|state| state.writing = writing);
     }
 

@@ -12,19 +12,17 @@ use std::time::Duration;
 use aftercommit_core::budget::Budget;
 use aftercommit_core::{
     Backlog, Batch, Capabilities, Delay, Delivery, Hint, Order, Redelivered, Settled, Signal, Source,
-    SourceError,
+    SourceError, Subscription,
 };
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 
 use crate::acker::{LONGEST_DELAY, QueueAcker};
-use crate::client::File;
-use crate::client::table::{Claimed, ReleaseAll};
-use crate::config::Config;
-use crate::error::PRODUCT;
 use crate::leases::{Held, Leases};
+use crate::settings::Settings;
+use crate::storage::{Claimed, QueueStorage};
 use backoff::PollBackoff;
-pub(crate) use fetch::Mode;
+pub use fetch::Mode;
 use fetch::{Fetch, Fetched};
 use health::SourceHealth;
 use renewer::LeaseRenewer;
@@ -32,19 +30,18 @@ use renewer::LeaseRenewer;
 /// The default limit on unsettled deliveries.
 const PREFETCH: u16 = 200;
 
-/// The maximum poll interval while the file or queue is unavailable.
+/// The maximum poll interval while the storage or queue is unavailable.
 const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The deliveries of one queue.
-pub(crate) struct QueueSource {
-    file: Arc<File>,
+pub struct QueueSource {
+    storage: Arc<dyn QueueStorage>,
     leases: Arc<Leases>,
     health: Arc<SourceHealth>,
     fetch: Arc<Fetch>,
     prefetch: u16,
     /// Nothing is read ahead, so only its half for deliveries is used.
     budget: Budget,
-    max_backoff: Duration,
     backoff: PollBackoff,
     /// An in-flight fetch outlives a cancelled `recv`. The next `recv` delivers what it claimed.
     fetching: Option<JoinHandle<Fetched>>,
@@ -53,18 +50,19 @@ pub(crate) struct QueueSource {
 }
 
 impl QueueSource {
-    pub(crate) fn open(
-        file: Arc<File>,
-        config: &Config,
+    /// Opens a source on a queue that exists. Only the subscription's limits are used.
+    #[must_use]
+    pub fn open(
+        storage: Arc<dyn QueueStorage>,
+        settings: &Settings,
         queue: &str,
-        prefetch: Option<u16>,
-        memory_budget: Option<usize>,
+        subscription: &Subscription,
         mode: Mode,
     ) -> Self {
-        let prefetch = prefetch.unwrap_or(PREFETCH);
+        let prefetch = subscription.prefetch.unwrap_or(PREFETCH);
         let health = Arc::new(SourceHealth::new(queue));
-        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility, mode == Mode::DeadLetters));
-        let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility, mode));
+        let leases = Arc::new(Leases::new(prefetch.into(), settings.visibility, mode == Mode::DeadLetters));
+        let fetch = Arc::new(Fetch::new(Arc::clone(&storage), settings.visibility, mode));
         let renewer = LeaseRenewer {
             fetch: Arc::clone(&fetch),
             leases: Arc::clone(&leases),
@@ -72,14 +70,13 @@ impl QueueSource {
         };
         let on_room = Arc::clone(&leases);
         Self {
-            budget: Budget::new(memory_budget, move || on_room.wake()),
-            backoff: PollBackoff::new(file.changes()),
-            file,
+            budget: Budget::new(subscription.memory_budget, move || on_room.wake()),
+            backoff: PollBackoff::new(storage.changes()),
+            storage,
             leases,
             health,
             fetch,
             prefetch,
-            max_backoff: config.poll,
             fetching: None,
             ready: VecDeque::new(),
             renewer: tokio::spawn(renewer.run()),
@@ -90,9 +87,9 @@ impl QueueSource {
         let count = self.ready.len().min(max);
         let deliveries = self.ready.drain(..count).map(|(held, claimed)| {
             let redelivered = if claimed.is_redelivery { Redelivered::Yes } else { Redelivered::No };
-            let message = claimed.message();
+            let message = claimed.message;
             let charge = self.budget.charge(message.size());
-            let acker = QueueAcker::new(held, Arc::clone(&self.leases), Arc::clone(&self.file), charge);
+            let acker = QueueAcker::new(held, Arc::clone(&self.leases), Arc::clone(&self.storage), charge);
             Delivery::new(Arc::new(message), redelivered, Box::new(acker))
         });
         Batch::new(deliveries.collect())
@@ -116,9 +113,8 @@ impl QueueSource {
         let fetched = fetched.unwrap_or(Fetched::Nothing);
         self.health.observe(&fetched);
         self.ready.extend(match fetched {
-            Fetched::Some(claims) => self.leases.put(claims),
-            Fetched::Held(held) => held,
-            Fetched::Nothing => return Some(self.max_backoff),
+            Fetched::Some(held) => held,
+            Fetched::Nothing => return Some(self.storage.poll_interval()),
             Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => {
                 return Some(MAX_ERROR_BACKOFF);
             }
@@ -131,7 +127,7 @@ impl QueueSource {
 #[async_trait]
 impl Source for QueueSource {
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::new(PRODUCT, self.prefetch.into());
+        let mut capabilities = Capabilities::new(self.storage.product(), self.prefetch.into());
         capabilities.settled = Settled::Confirmed;
         capabilities.order = Order::PerSource;
         capabilities.hint = Hint::Always;
@@ -164,9 +160,9 @@ impl Source for QueueSource {
         if self.fetch.mode != Mode::DeadLetters {
             return Ok(Backlog::Unknown);
         }
-        let stored = self.fetch.stored().await.map_err(|error| SourceError::Backend {
+        let stored = self.storage.count().await.map_err(|error| SourceError::Backend {
             what: "failed to count the dead letters".to_owned(),
-            source: Some(Box::new(error)),
+            source: Some(error),
         })?;
         let returned = self.leases.all().len().saturating_sub(self.ready.len());
         Ok(if stored > returned as u64 { Backlog::Remaining } else { Backlog::Drained })
@@ -176,20 +172,26 @@ impl Source for QueueSource {
         self.renewer.abort();
         self.leases.close();
         self.health.end();
-        if let Some(fetching) = self.fetching.take()
-            && let Ok(Fetched::Some(claims)) = fetching.await
-        {
-            self.leases.put(claims);
+        if let Some(fetching) = self.fetching.take() {
+            // It adds what it claims to the leases.
+            drop(fetching.await);
         }
         let unsettled = self.leases.all();
         if unsettled.is_empty() {
             return Ok(());
         }
-        self.file.write(ReleaseAll(unsettled)).await.map_err(|error| SourceError::Backend {
+        // A lost lease needs no release: its message is ready or claimed by another source.
+        self.storage.release(unsettled, None).await.map(drop).map_err(|error| SourceError::Backend {
             what: "failed to release unsettled messages; they are redelivered when their leases expire"
                 .to_owned(),
-            source: Some(Box::new(error)),
+            source: Some(error),
         })
+    }
+}
+
+impl std::fmt::Debug for QueueSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("QueueSource").field("mode", &self.fetch.mode).finish_non_exhaustive()
     }
 }
 

@@ -1,0 +1,50 @@
+//! Stands in for `post` in a build without the feature `http`.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+
+use aftercommit::Consumer;
+use aftercommit::core::ConsumerName;
+use aftercommit::inbox::InboxStore;
+use aftercommit::outbox::WakeHandle;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_statements::{Effects, Mapping};
+
+use crate::args::SampleArgs;
+use crate::config::{Config, Posting};
+use crate::database::Database;
+
+/// Has no value.
+pub(super) struct Posts<'a>(&'a Infallible);
+
+impl Posts<'_> {
+    pub(super) fn new(_: &Posting) -> Result<Self, CommandError> {
+        Err(CommandError::NotCompiled(vec!["http"]))
+    }
+
+    pub(super) fn consumer<S: InboxStore>(
+        &self,
+        _: S,
+        _: &ConsumerName,
+        _: &Arc<Mapping>,
+        _: Arc<Effects>,
+        _: Option<WakeHandle>,
+    ) -> Consumer<S> {
+        match *self.0 {}
+    }
+
+    pub(super) async fn connect(&self) -> String {
+        match *self.0 {}
+    }
+
+    pub(super) async fn try_samples(
+        &self,
+        _: Option<&Database>,
+        _: &Config,
+        _: &Mapping,
+        _: (&Path, &SampleArgs),
+    ) -> Result<u8, CommandError> {
+        match *self.0 {}
+    }
+}

@@ -1,0 +1,57 @@
+//! The tables of a broker in PostgreSQL.
+
+pub(super) use aftercommit::core::handover::BROKER as PRODUCT;
+use aftercommit::product_of;
+use aftercommit_diagnostics::command::CommandError;
+
+use crate::args::StoreArgs;
+use crate::config::{Config, broker_url};
+
+/// Returns whether the broker has tables. Without the option, migrating a database does not depend on another broker's URL.
+pub(super) async fn migrate(option: Option<&str>, config: Option<&Config>) -> Result<bool, CommandError> {
+    let url = match broker_url(option, config) {
+        Err(error) if option.is_some() || config.is_some_and(Config::has_broker_in_postgres) => {
+            return Err(error);
+        }
+        url => url.unwrap_or_default(),
+    };
+    match url.filter(|url| product_of(url).is_ok_and(|product| product.name == PRODUCT)) {
+        Some(url) => create_tables(&url).await.map(|()| true),
+        None if option.is_some() => {
+            Err(CommandError::Usage("only a broker in PostgreSQL has tables; omit --broker".to_owned()))
+        }
+        None => Ok(false),
+    }
+}
+
+#[cfg(feature = "pgqueue")]
+async fn create_tables(url: &str) -> Result<(), CommandError> {
+    use aftercommit::Broker as _;
+    use aftercommit::pgqueue::{Config, PgQueue};
+
+    let queue = PgQueue::connect(Config::new(url)?)
+        .await
+        .map_err(CommandError::context("failed to connect to the broker"))?;
+    let has_created = queue.migrate().await.map_err(CommandError::context("failed to migrate the broker"))?;
+    let outcome = if has_created { "created" } else { "nothing to do: found" };
+    crate::output::out(format!("{outcome} the aftercommit_queue tables of {}", queue.identity()));
+    Ok(())
+}
+
+#[cfg(feature = "pgqueue")]
+pub(super) fn script(store: &StoreArgs) -> Result<String, CommandError> {
+    if store.table_prefix.is_some() {
+        return Err(CommandError::Usage("the broker's tables take no prefix; use --schema".to_owned()));
+    }
+    Ok(aftercommit::pgqueue::migration_sql(store.schema.as_deref())?)
+}
+
+#[cfg(not(feature = "pgqueue"))]
+async fn create_tables(_: &str) -> Result<(), CommandError> {
+    Err(CommandError::NotCompiled(vec![PRODUCT]))
+}
+
+#[cfg(not(feature = "pgqueue"))]
+pub(super) fn script(_: &StoreArgs) -> Result<String, CommandError> {
+    Err(CommandError::NotCompiled(vec![PRODUCT]))
+}

@@ -1,0 +1,72 @@
+//! Polls a queue and adds what it claims to the source's leases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::BoxError;
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+use crate::leases::{Held, Leases};
+use crate::storage::{Claim, Claimed, Poll, QueueStorage};
+
+/// How a source shares its queue with others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Each source takes any message that is ready.
+    Competing,
+    /// One source at a time has leases, and it loses them all together.
+    Ordered,
+    /// One scan at a time has leases.
+    DeadLetters,
+}
+
+pub(super) enum Fetched {
+    Some(Vec<(Held, Claimed)>),
+    Nothing,
+    /// The queue does not exist.
+    Missing,
+    NotRead(BoxError),
+    NotClaimed(BoxError),
+}
+
+/// Fetches from one queue.
+pub(super) struct Fetch {
+    pub(super) storage: Arc<dyn QueueStorage>,
+    pub(super) visibility: Duration,
+    /// The start of every token of a reader that takes turns with others.
+    reader: Option<[u8; 8]>,
+    pub(super) mode: Mode,
+    /// Serialises ordered claims and renewals, so that each sees all of the source's leases.
+    pub(super) leasing: Mutex<()>,
+}
+
+impl Fetch {
+    pub(super) fn new(storage: Arc<dyn QueueStorage>, visibility: Duration, mode: Mode) -> Self {
+        let reader = (mode != Mode::Competing).then(|| Uuid::new_v4().as_u64_pair().0.to_be_bytes());
+        Self { storage, visibility, reader, mode, leasing: Mutex::new(()) }
+    }
+
+    pub(super) async fn run(
+        self: Arc<Self>,
+        leases: Arc<Leases>,
+        limit: usize,
+        bytes: Option<usize>,
+    ) -> Fetched {
+        let is_ordered = self.mode == Mode::Ordered;
+        let _leasing = if is_ordered { Some(self.leasing.lock().await) } else { None };
+        let held = is_ordered.then(|| leases.to_renew().iter().map(|lease| lease.position).collect());
+        let mut token = Uuid::new_v4().into_bytes();
+        if let Some(reader) = &self.reader {
+            token[..reader.len()].copy_from_slice(reader);
+        }
+        let claim = Claim { token, reader: self.reader, held, limit, bytes, visibility: self.visibility };
+        match self.storage.poll(claim).await {
+            Poll::Claimed(claimed) if claimed.is_empty() => Fetched::Nothing,
+            Poll::Claimed(claimed) => Fetched::Some(leases.put(token, claimed)),
+            Poll::Missing => Fetched::Missing,
+            Poll::NotRead(error) => Fetched::NotRead(error),
+            Poll::NotClaimed(error) => Fetched::NotClaimed(error),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The broker's handle.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use aftercommit_core::handover::Handover;
+use aftercommit_core::{
+    BoxFuture, Broker, BrokerError, BrokerIdentity, Finding, History, Progress, Publisher, Severity, Source,
+    SourceState, StoreError, Subscription,
+};
+use aftercommit_queue::topology::{findings, missing};
+use aftercommit_queue::{Mode, QueuePublisher, QueueSource, Settings};
+use async_trait::async_trait;
+
+use super::client::Client;
+use super::handover::{CLOSED, REOPEN, Registration};
+use super::publisher::BatchWriter;
+use super::schema::State;
+use super::source::TableQueue;
+use super::{Config, PRODUCT, error, handover, schema, topology};
+use crate::sharing::lock;
+
+/// A [`Broker`] in PostgreSQL. Clones share their connections.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct PgQueue(Arc<Shared>);
+
+struct Shared {
+    client: Arc<Client>,
+    settings: Settings,
+    /// Known once the tables have been read.
+    id: Mutex<Option<String>>,
+    writer: tokio::sync::Mutex<Weak<BatchWriter>>,
+    /// Counting a long queue is slow, so counts take turns and leave the other connections to the leases.
+    counting: tokio::sync::Mutex<()>,
+}
+
+/// Connects to the server. It creates nothing: [`Broker::declare`] or [`PgQueue::migrate`] creates the tables.
+///
+/// # Errors
+/// - [`BrokerError::Unreachable`] if the server is unavailable.
+/// - [`BrokerError::Denied`] if it refuses the login, or the role may not read the tables.
+/// - [`BrokerError::Topology`] if the tables have a newer version.
+///
+/// # Cancel safety
+/// Cancel safe: a dropped future leaves no connection open.
+pub async fn connect(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
+    Ok(Arc::new(PgQueue::connect(config).await?))
+}
+
+impl PgQueue {
+    /// Like [`connect`], but returns the concrete type.
+    ///
+    /// # Errors
+    /// See [`connect`].
+    ///
+    /// # Cancel safety
+    /// See [`connect`].
+    pub async fn connect(config: Config) -> Result<Self, BrokerError> {
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            let queue = Self(Arc::new(Shared {
+                client: Arc::new(Client::connect(&config).await?),
+                settings: config.settings,
+                id: Mutex::default(),
+                writer: tokio::sync::Mutex::default(),
+                counting: tokio::sync::Mutex::default(),
+            }));
+            queue.state().await?;
+            Ok(queue)
+        })
+    }
+
+    /// Creates the broker's tables, and returns whether any were missing. Several processes may call it at once.
+    ///
+    /// # Errors
+    /// As [`connect`], and [`BrokerError::Denied`] if the role may not create them. A failed migration changes nothing.
+    ///
+    /// # Cancel safety
+    /// A dropped future has created all the tables or none.
+    pub async fn migrate(&self) -> Result<bool, BrokerError> {
+        if self.state().await?.is_some() {
+            return Ok(false);
+        }
+        self.checked(schema::migrate(self.client()).await)?;
+        self.state().await.map(|_| true)
+    }
+
+    fn client(&self) -> &Arc<Client> {
+        &self.0.client
+    }
+
+    fn checked<T>(&self, result: Result<T, StoreError>) -> Result<T, BrokerError> {
+        result.map_err(|error| self.client().failed(error))
+    }
+
+    async fn state(&self) -> Result<Option<State>, BrokerError> {
+        let state = self.checked(schema::state(self.client()).await)?;
+        *lock(&self.0.id) = state.as_ref().map(|state| state.id.clone());
+        Ok(state)
+    }
+
+    fn refusal(&self, reason: String) -> BrokerError {
+        BrokerError::Topology {
+            place: format!("{PRODUCT} at {}", self.client().address()),
+            reason,
+            source: None,
+        }
+    }
+
+    /// A relay without required consumers checks nothing itself.
+    async fn check_publishing(&self) -> Result<(), BrokerError> {
+        let Some(state) = self.state().await? else { return Ok(()) };
+        if state.is_closed {
+            return Err(self.refusal(format!("{CLOSED}; {REOPEN}")));
+        }
+        let findings = self.checked(schema::findings(self.client()).await)?;
+        let refused = findings.iter().find(|finding| finding.severity == Severity::Refuse);
+        refused.map_or(Ok(()), |finding| Err(self.refusal(finding.to_string())))
+    }
+}
+
+#[async_trait]
+impl Broker for PgQueue {
+    fn product(&self) -> &'static str {
+        PRODUCT
+    }
+
+    fn identity(&self) -> BrokerIdentity {
+        let id = lock(&self.0.id).clone();
+        BrokerIdentity::new(PRODUCT, std::iter::once(self.client().address()).chain(id).collect())
+    }
+
+    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        if subscription.migrates_broker {
+            self.migrate().await?;
+        } else if self.state().await?.is_none() {
+            let reason = "the broker's tables do not exist, and migrating is disabled; run `aftercommit migrate --broker URL`, or the \
+                script of `aftercommit migrate --print pgqueue`";
+            return Err(self.refusal(reason.to_owned()));
+        }
+        self.checked(topology::declare(self.client(), subscription).await)
+    }
+
+    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        let mut all =
+            findings(subscription, &self.checked(topology::inspect(self.client(), subscription).await)?);
+        let place = format!("{PRODUCT} at {}", self.client().address());
+        let Some(state) = self.state().await? else {
+            all.push(Finding::refuse(place, "the broker's tables do not exist", error::MIGRATE));
+            return Ok(all);
+        };
+        // Not a refusal, because a moving consumer still drains its queue.
+        all.extend(state.is_closed.then(|| Finding::warn(place, CLOSED, REOPEN)));
+        all.extend(self.checked(schema::findings(self.client()).await)?);
+        Ok(all)
+    }
+
+    async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
+        let found = self.checked(topology::inspect(self.client(), subscription).await)?;
+        Ok(if found.source { SourceState::Present } else { SourceState::Missing })
+    }
+
+    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        let name = &subscription.source;
+        let queue = TableQueue::new(Arc::clone(self.client()), name, self.0.settings.poll);
+        self.checked(queue.has_ready().await)?.ok_or_else(|| missing(name))?;
+        let mode = if subscription.requires_order { Mode::Ordered } else { Mode::Competing };
+        Ok(Box::new(QueueSource::open(Arc::new(queue), &self.0.settings, name, subscription, mode)))
+    }
+
+    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
+        self.check_publishing().await?;
+        let mut shared = self.0.writer.lock().await;
+        let writer = if let Some(writer) = shared.upgrade().filter(|writer| writer.is_running()) {
+            writer
+        } else {
+            let registration = self.checked(Registration::begin(self.client()).await)?;
+            Arc::new(BatchWriter::spawn(Arc::clone(self.client()), registration))
+        };
+        *shared = Arc::downgrade(&writer);
+        Ok(Box::new(QueuePublisher::new(writer, self.0.settings)))
+    }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        const NOT_DELAYED: &str = "token IS NOT NULL OR visible_at <= now()";
+        let _turn = self.0.counting.lock().await;
+        let count = self.checked(topology::count(self.client(), &subscription.source, NOT_DELAYED).await)?;
+        count.ok_or_else(|| missing(&subscription.source)).map(Some)
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        let position = self.checked(topology::position(self.client(), &subscription.source).await)?;
+        Ok(Progress::Acknowledged(vec![position.ok_or_else(|| missing(&subscription.source))?]))
+    }
+
+    async fn replay_window(&self, _: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        Ok(Some(Duration::ZERO))
+    }
+
+    async fn history(&self, _: &Subscription) -> Result<History, BrokerError> {
+        Ok(History::None)
+    }
+
+    fn handover(&self) -> Option<&dyn Handover> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Handover for PgQueue {
+    async fn close(&self, queues: &[&str]) -> Result<Option<String>, BrokerError> {
+        self.checked(handover::close(self.client(), queues).await)
+    }
+}
+
+impl std::fmt::Debug for PgQueue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PgQueue").field("address", &self.client().address()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,26 @@
+WITH destination AS (
+    SELECT * FROM unnest({exchanges}, {routing_keys}) WITH ORDINALITY AS d (exchange, routing_key, number)
+), broker AS MATERIALIZED (
+    SELECT closed_at IS NULL AS is_open, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now FROM aftercommit_queue_broker
+), route AS (
+    SELECT d.number, q.name, greatest(q.head, broker.now) AS earliest
+    FROM broker, destination AS d, aftercommit_queue_queues AS q
+    WHERE broker.is_open AND q.name = ANY (ARRAY(
+        SELECT queue FROM aftercommit_queue_routes WHERE exchange = d.exchange AND key IN (d.routing_key, '#')
+        UNION ALL SELECT d.routing_key WHERE d.exchange = ''
+    ))
+), base AS (
+    SELECT max(coalesce(
+        (SELECT max(position) FROM aftercommit_queue_messages WHERE queue = r.name AND position >= r.earliest), r.earliest
+    )) AS position
+    FROM (SELECT DISTINCT name, earliest FROM route) AS r
+), stored AS (
+    INSERT INTO aftercommit_queue_messages (queue, position, envelope, key, body)
+    SELECT route.name, (SELECT position FROM base) + m.number, convert_from(decode(m.envelope, 'hex'), 'UTF8'),
+        decode(substr(m.key, 2), 'hex'), decode(substr(m.body, 2), 'hex')
+    FROM unnest({destinations}, {envelopes}, {keys}, {bodies}) WITH ORDINALITY AS m (destination, envelope, key, body, number)
+    JOIN route ON route.number = m.destination
+)
+SELECT d.number, route.name, (SELECT position FROM base), broker.is_open,
+    d.exchange = '' OR EXISTS (SELECT FROM aftercommit_queue_exchanges WHERE name = d.exchange)
+FROM broker, destination AS d LEFT JOIN route USING (number)

@@ -1,0 +1,114 @@
+//! Finds, creates and checks the broker's tables.
+
+use aftercommit_core::{ConfigError, Fault, Finding, StoreError};
+use scopeguard::ScopeGuard;
+use sqlx::{AssertSqlSafe, FromRow};
+
+use super::super::driver::with_timeout;
+use super::super::installation::first_named;
+use super::super::migrate::if_missing;
+use super::super::store::closed_on_drop;
+use super::super::{check, grants};
+use super::client::{Client, text};
+use super::error::{self, unless_unmigrated};
+use crate::PgInbox;
+use crate::names::{Name, quoted};
+
+const VERSION: i32 = 1;
+
+macro_rules! tables {
+    ($($name:literal),+) => {
+        [$((concat!("aftercommit_queue_", $name), include_str!(concat!("../../../../migrations/postgres/queue/", $name, ".sql")))),+]
+    };
+}
+
+/// Each name, and the SQL that creates the table. A released one is never edited.
+const TABLES: [(&str, &str); 6] =
+    tables!("broker", "queues", "exchanges", "routes", "messages", "publishers");
+
+/// The schema of the search path that has the tables, or else its first.
+const FIND: &str = "(SELECT coalesce((SELECT nspname FROM pg_namespace WHERE oid = \
+    (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('aftercommit_queue_broker'))), current_schema())::text)";
+
+/// Returns what [`PgQueue::migrate`](super::PgQueue::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway. It skips
+/// what exists. Without a `schema`, it uses the search path.
+///
+/// # Errors
+/// [`ConfigError`] unless the schema is an ASCII identifier of at most 63 bytes.
+pub fn migration_sql(schema: Option<&str>) -> Result<String, ConfigError> {
+    let schema = schema.map(Name::schema).transpose()?;
+    let script = script(&schema.map_or_else(|| FIND.to_owned(), |name| text(name.as_str())));
+    Ok(format!(
+        "-- Creates the missing broker tables of aftercommit {}.\n{script}",
+        env!("CARGO_PKG_VERSION")
+    ))
+}
+
+/// `schema` is an expression.
+fn script(schema: &str) -> String {
+    let tables = String::from_iter(TABLES.map(|(table, sql)| if_missing(table, sql)));
+    let steps = format!(
+        "{tables}INSERT INTO aftercommit_queue_broker (version) VALUES ({VERSION}) ON CONFLICT DO NOTHING;\n"
+    );
+    let steps = grants::around(&steps, &TABLES.map(|(table, _)| table));
+    format!(include_str!("../../../../migrations/postgres/script.sql"), schema = schema, steps = steps)
+        .replace("{versions}", "aftercommit_queue_broker")
+}
+
+pub(super) async fn locate(connections: &PgInbox) -> Result<String, StoreError> {
+    let mut conn = closed_on_drop(connections.acquire().await?);
+    let query = sqlx::raw_sql(AssertSqlSafe(format!("SELECT {FIND}, current_setting('search_path')")));
+    let row = with_timeout(connections.options().response_timeout(), query.fetch_one(&mut **conn)).await;
+    let (found, path): (Option<String>, String) = row
+        .and_then(|row| FromRow::from_row(&row))
+        .map_err(|source| error::of_statement("looking up the schema", source))?;
+    drop(ScopeGuard::into_inner(conn));
+    Ok(found.unwrap_or_else(|| first_named(&path)))
+}
+
+pub(super) async fn migrate(client: &Client) -> Result<(), StoreError> {
+    client.write::<()>("creating the broker's tables", &script(&text(&client.schema))).await.map(drop)
+}
+
+/// What the broker's one row records.
+pub(super) struct State {
+    /// It survives a failover, and a dump and restore.
+    pub(super) id: String,
+    pub(super) is_closed: bool,
+}
+
+/// Returns `None` if the broker is not migrated.
+pub(super) async fn state(client: &Client) -> Result<Option<State>, StoreError> {
+    const SQL: &str = "SELECT version, id::text, closed_at IS NOT NULL FROM aftercommit_queue_broker";
+    let mut rows: Vec<(i32, String, bool)> =
+        unless_unmigrated(client.read("reading the broker's state", SQL).await)?;
+    match rows.pop() {
+        Some((version, ..)) if version > VERSION => Err(StoreError::new(
+            Fault::Schema,
+            format!(
+                "the broker's tables are at version {version}, but this program supports {VERSION}; run a newer program"
+            ),
+        )),
+        row => Ok(row.map(|(_, id, is_closed)| State { id, is_closed })),
+    }
+}
+
+/// The tables must exist.
+pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>, StoreError> {
+    let tables = TABLES.map(|(table, _)| format!("{}.{table}", quoted(&client.schema)));
+    let options = client.connections.options();
+    let mut conn = closed_on_drop(client.connections.acquire().await?);
+    let checking = check::of_broker(&mut conn, options, "the broker's tables", &tables);
+    let findings = with_timeout(options.response_timeout(), checking).await;
+    let mut findings =
+        findings.map_err(|source| error::of_statement("checking the broker's database", source))?;
+    drop(ScopeGuard::into_inner(conn));
+    for finding in findings.iter_mut().filter(|it| it.place.ends_with(" = off")) {
+        let name = finding.place.trim_end_matches(" = off");
+        finding.mend = format!(
+            "{}, or accept the risk with allow_unsafe_setting={name} in the broker's URL",
+            finding.mend
+        );
+    }
+    Ok(findings)
+}

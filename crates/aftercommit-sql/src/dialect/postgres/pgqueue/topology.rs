@@ -1,0 +1,70 @@
+//! Declares and inspects queues and their routes.
+
+use aftercommit_core::progress::Position;
+use aftercommit_core::{Binding, StoreError, Subscription};
+use aftercommit_queue::topology::Inspection;
+
+use super::claim::messages_of;
+use super::client::{Client, text};
+use super::error::unless_unmigrated;
+
+pub(super) async fn declare(client: &Client, subscription: &Subscription) -> Result<(), StoreError> {
+    let queue = text(&subscription.source);
+    // The lock prevents a deadlock between declarations that name the same exchanges in another order.
+    let mut sql = vec![
+        client.lock("topology"),
+        format!("INSERT INTO aftercommit_queue_queues (name) VALUES ({queue}) ON CONFLICT DO NOTHING"),
+    ];
+    // The default exchange needs no routes.
+    for Binding { from, key } in subscription.bindings.iter().filter(|binding| !binding.from.is_empty()) {
+        let exchange = text(from);
+        sql.push(format!(
+            "INSERT INTO aftercommit_queue_exchanges (name) VALUES ({exchange}) ON CONFLICT DO NOTHING; \
+             INSERT INTO aftercommit_queue_routes (exchange, key, queue) VALUES ({exchange}, {}, {queue}) ON CONFLICT DO NOTHING",
+            text(key)
+        ));
+    }
+    client.write::<()>("declaring a queue", &sql.join("; ")).await.map(drop)
+}
+
+pub(super) async fn inspect(client: &Client, subscription: &Subscription) -> Result<Inspection, StoreError> {
+    let sql = format!(
+        "SELECT exchange, key FROM aftercommit_queue_queues LEFT JOIN aftercommit_queue_routes ON queue = name WHERE name = {}",
+        text(&subscription.source)
+    );
+    let routes: Vec<(Option<String>, Option<String>)> =
+        unless_unmigrated(client.read("reading a queue's routes", &sql).await)?;
+    let is_bound = |binding: &Binding| {
+        if binding.from.is_empty() {
+            return binding.key == subscription.source;
+        }
+        let of_exchange = routes.iter().filter(|(exchange, _)| exchange.as_ref() == Some(&binding.from));
+        of_exchange.filter_map(|(_, key)| key.as_ref()).any(|key| *key == binding.key || key == Binding::ALL)
+    };
+    let unbound = subscription.bindings.iter().filter(|binding| !is_bound(binding)).cloned().collect();
+    // No queue holds dead letters, so none can be missing.
+    Ok(Inspection { source: !routes.is_empty(), dead_letters: true, unbound })
+}
+
+/// The range of the unacknowledged messages. Returns `None` if the queue does not exist.
+pub(super) async fn position(client: &Client, queue: &str) -> Result<Option<Position>, StoreError> {
+    let messages = messages_of(queue);
+    let sql = format!(
+        "SELECT coalesce((SELECT min(position) FROM {messages}), 0), coalesce((SELECT max(position) FROM {messages}) + 1, 0) \
+         FROM aftercommit_queue_queues WHERE name = {}",
+        text(queue)
+    );
+    let mut rows: Vec<(i64, i64)> = unless_unmigrated(client.read("reading a queue's position", &sql).await)?;
+    Ok(rows.pop().map(|(next, end)| Position::new(queue, next.unsigned_abs(), end.unsigned_abs())))
+}
+
+/// Counts the messages that match a condition. Returns `None` if the queue does not exist.
+pub(super) async fn count(client: &Client, queue: &str, condition: &str) -> Result<Option<u64>, StoreError> {
+    let sql = format!(
+        "SELECT (SELECT count(*) FROM {} AND ({condition})) FROM aftercommit_queue_queues WHERE name = {}",
+        messages_of(queue),
+        text(queue)
+    );
+    let mut rows: Vec<(i64,)> = unless_unmigrated(client.read("counting a queue's messages", &sql).await)?;
+    Ok(rows.pop().map(|(count,)| count.unsigned_abs()))
+}

@@ -1,0 +1,73 @@
+//! Wakes the sources of a queue, in this process and in others. A wake-up is only a hint, so the sources also poll.
+
+use std::sync::{Arc, OnceLock};
+
+use sqlx::PgPool;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::super::notifier::{PgNotifier, Subjects};
+
+/// Queues share these channels by a hash of their names, so a busy queue wakes few idle ones.
+const CHANNELS: usize = Subjects::BITS as usize;
+
+pub(super) struct WakeUps {
+    shared: Arc<Shared>,
+    /// The first source starts it.
+    listener: OnceLock<JoinHandle<()>>,
+}
+
+struct Shared {
+    pool: PgPool,
+    notifier: PgNotifier,
+    channels: [watch::Sender<u64>; CHANNELS],
+}
+
+impl WakeUps {
+    pub(super) fn new(pool: PgPool, schema: &str) -> Self {
+        let notifier = PgNotifier::new(schema, "aftercommit_queue_messages");
+        let channels = std::array::from_fn(|_| watch::Sender::new(0));
+        Self { shared: Arc::new(Shared { pool, notifier, channels }), listener: OnceLock::new() }
+    }
+
+    pub(super) fn subscribe(&self, queue: &str) -> watch::Receiver<u64> {
+        self.listener.get_or_init(|| {
+            let shared = Arc::clone(&self.shared);
+            tokio::spawn(async move {
+                shared.notifier.listen(&shared.pool, &|subjects| shared.wake(subjects)).await
+            })
+        });
+        self.shared.channels[channel(queue)].subscribe()
+    }
+
+    /// It is not behind a transaction pooler.
+    pub(super) fn is_listening(&self) -> bool {
+        self.listener.get().is_some_and(|task| !task.is_finished())
+    }
+
+    /// Follows a commit that has made messages ready.
+    pub(super) fn notify<'a>(&self, queues: impl IntoIterator<Item = &'a str>) {
+        let subjects = queues.into_iter().fold(0, |subjects, queue| subjects | 1 << channel(queue));
+        self.shared.wake(subjects);
+        self.shared.notifier.notify(&self.shared.pool, subjects);
+    }
+}
+
+impl Shared {
+    fn wake(&self, subjects: Subjects) {
+        for (_, channel) in self.channels.iter().enumerate().filter(|(index, _)| subjects & 1 << index != 0) {
+            channel.send_modify(|count| *count = count.wrapping_add(1));
+        }
+    }
+}
+
+impl Drop for WakeUps {
+    fn drop(&mut self) {
+        self.listener.get().inspect(|task| task.abort());
+    }
+}
+
+/// Processes of different releases must agree on it.
+fn channel(queue: &str) -> usize {
+    queue.bytes().fold(0, |hash, byte| (hash * 31 + usize::from(byte)) % 65_521) % CHANNELS
+}

@@ -1,0 +1,97 @@
+//! The broker with roles, standbys and backups.
+
+use std::process::Command;
+
+use aftercommit_core::{Broker as _, Destination, Message, PublishError, Severity};
+use aftercommit_sql::pgqueue::migration_sql;
+use sqlx::{Connection as _, PgConnection};
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown, psql};
+use test_support::broker::{send, take};
+
+use super::super::grants::grantees;
+use super::super::standby::{CANCEL, while_repeating};
+use super::{connect, consume, orders, publish};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_closed_to_a_web_api_and_need_only_row_privileges() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    node.sql(
+        "CREATE ROLE anon; CREATE ROLE authenticated; CREATE ROLE reports; CREATE ROLE stranger; CREATE ROLE app LOGIN; \
+         ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated, reports, PUBLIC",
+    )
+    .unwrap();
+    assert!(connect(&format!("{}?schema=migrated", node.url())).await.migrate().await.unwrap());
+    for _ in 0..2 {
+        node.sql(&migration_sql(None).unwrap()).unwrap();
+    }
+    assert_eq!([grantees(&node, "migrated"), grantees(&node, "public")], ["reports"; 2]);
+
+    node.sql("GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO app; GRANT SELECT ON aftercommit_queue_messages TO anon")
+        .unwrap();
+    let queue = connect(&node.url().replace("aftercommit@", "app@")).await;
+    queue.declare(&orders()).await.unwrap();
+    let findings = queue.check(&orders()).await.unwrap();
+    let [refused, warned] = &findings[..] else { panic!("{findings:?}") };
+    assert!(refused.severity == Severity::Refuse && refused.what.contains("GRANT DELETE"), "{refused}");
+    assert!(warned.fix().contains("REVOKE ALL ON aftercommit_queue_messages FROM anon"), "{warned}");
+    node.sql("GRANT DELETE ON ALL TABLES IN SCHEMA public TO app").unwrap();
+    publish(&*queue.publisher().await.unwrap(), 0..2).await;
+    assert_eq!(consume(&mut queue.source(&orders()).await.unwrap(), 2).await, [0, 1]);
+}
+
+/// The server's default would skip the wait for the standby.
+#[tokio::test(flavor = "multi_thread")]
+async fn publish_is_not_confirmed_before_the_synchronous_standby_has_it() {
+    let node =
+        Node::start(NodeOptions { extra_config: "client_min_messages = error\nsynchronous_commit = off" })
+            .unwrap();
+    let queue = connect(&node.url()).await;
+    queue.declare(&orders()).await.unwrap();
+    let publisher = queue.publisher().await.unwrap();
+    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
+    node.restart(Shutdown::Fast).unwrap();
+    let mut conn = PgConnection::connect(&node.url()).await.unwrap();
+    let sent =
+        while_repeating(&mut conn, CANCEL, send(&*publisher, Destination::new("orders"), Message::new("0")))
+            .await;
+    assert!(
+        matches!(&sent, Err(PublishError::Unknown { reason, .. }) if reason.contains("standby has not confirmed")),
+        "{sent:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unsafe_server_is_refused_unless_the_url_accepts_it() {
+    let node = Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap();
+    let queue = connect(&node.url()).await;
+    queue.declare(&orders()).await.unwrap();
+    assert!(queue.publisher().await.err().unwrap().to_string().contains("allow_unsafe_setting=fsync"));
+    let accepting = connect(&format!("{}?allow_unsafe_setting=fsync", node.url())).await;
+    publish(&*accepting.publisher().await.unwrap(), 0..1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_dump_continues_with_its_leased_and_waiting_messages() {
+    let [original, restored] = [(); 2].map(|()| Node::start(NodeOptions::default()).unwrap());
+    let queue = connect(&format!("{}?visibility=1", original.url())).await;
+    queue.declare(&orders()).await.unwrap();
+    publish(&*queue.publisher().await.unwrap(), 0..1500).await;
+    let mut source = queue.source(&orders()).await.unwrap();
+    consume(&mut source, 1400).await;
+    let _leased = take(&mut source, 10).await;
+    let folder = tempfile::tempdir().unwrap();
+    let dump = folder.path().join("dump.sql");
+    let pg_dump = psql().unwrap().with_file_name("pg_dump");
+    assert!(Command::new(pg_dump).arg(original.url()).arg("-f").arg(&dump).status().unwrap().success());
+    let restore = Command::new(psql().unwrap())
+        .args(["-v", "ON_ERROR_STOP=1", &restored.url(), "-f"])
+        .arg(&dump)
+        .output()
+        .unwrap();
+    assert!(restore.status.success(), "{restore:?}");
+
+    let copy = connect(&restored.url()).await;
+    assert!(!copy.identity().differs_from(&queue.identity()));
+    publish(&*copy.publisher().await.unwrap(), 1500..1600).await;
+    assert_eq!(consume(&mut copy.source(&orders()).await.unwrap(), 200).await, Vec::from_iter(1400..1600));
+}

@@ -1,0 +1,108 @@
+//! A rolling deploy to another broker, under load, with a backlog, a retry and a dead letter that blocks its key.
+
+use aftercommit::ServiceError;
+use aftercommit_core::{ConsumerName, chain};
+use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::unique_suffix;
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::failures::StoredFailures;
+use aftercommit_inbox::failures::admin::Query;
+use aftercommit_inbox::letters::Bulk;
+use aftercommit_outbox::{Relay, RelayError};
+
+use super::Shop;
+use crate::instance::Instance;
+
+fn new_schema() -> String {
+    format!("{}?schema=moves_{}", test_servers::services::postgres::url().unwrap(), unique_suffix())
+}
+
+async fn move_to(new: &str) {
+    let mut shop = Shop::open(new_schema()).await;
+    let old = shop.url.clone();
+    let first = Instance::start(shop.service(&old).await).await;
+    let second = Instance::start(shop.service(&old).await).await;
+    shop.expect_progress().await;
+    shop.run("INSERT INTO broken VALUES (0, true), (1, false)").await;
+    shop.until("array_agg(DISTINCT state) = '{dead,retrying,waiting}' FROM inbox_failures").await;
+    let control = shop.store.consumer_control().unwrap();
+    let consumer = ConsumerName::new("shipping").unwrap();
+    control.pause(&consumer, "a backlog").await.unwrap();
+    shop.until("count(*) >= 200 FROM aftercommit_queue_messages").await;
+
+    let error = shop.service(new).await.run().await.unwrap_err();
+    assert!(
+        matches!(error, ServiceError::Deployment(_)) && chain(&error).contains("previous_broker"),
+        "{error:?}"
+    );
+    if !new.starts_with("postgres") {
+        let relay = Relay::new(shop.store.outbox()).start(aftercommit::connect(new).await.unwrap()).await;
+        assert!(matches!(relay, Err(RelayError::OtherBroker(_))), "{relay:?}");
+    }
+
+    let moving = async || {
+        let instance = Instance::spawn(shop.service(new).await.previous_broker(&old));
+        until_true("the new instance is ready", TIMEOUT, || instance.handle.not_ready().is_empty()).await;
+        instance
+    };
+    let third = moving().await;
+    first.stop().await;
+    let fourth = moving().await;
+    shop.until("closed_at IS NULL FROM aftercommit_queue_broker").await;
+    second.stop().await;
+    shop.until("closed_at IS NOT NULL FROM aftercommit_queue_broker").await;
+    let error = aftercommit::connect(&old).await.unwrap().publisher().await.err().unwrap();
+    assert!(error.to_string().contains("closed to publishers"), "{error}");
+    // An instance restarts with the backlog still in the closed broker.
+    fourth.stop().await;
+    let fifth = moving().await;
+    control.resume(&consumer).await.unwrap();
+    let instances = [third.started().await, fifth.started().await];
+    shop.expect_progress().await;
+
+    shop.until("count(*) = 0 FROM aftercommit_queue_messages").await;
+    shop.until(
+        "count(DISTINCT source) = 1 AND count(*) FILTER (WHERE state = 'dead') = 1 FROM inbox_failures",
+    )
+    .await;
+    shop.until("(SELECT count(*) FROM inbox_deployments) = 1 AND NOT EXISTS (SELECT FROM inbox_losses)")
+        .await;
+    for instance in instances {
+        instance.stop().await;
+    }
+    let last = Instance::start(shop.service(new).await).await;
+    shop.run("DELETE FROM broken").await;
+    StoredFailures::new(&shop.store)
+        .unwrap()
+        .run(&Query::default(), &Bulk::replay(), |_, _, _| {})
+        .await
+        .unwrap();
+    shop.expect_each_event_once_in_order().await;
+    last.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_kafka() {
+    move_to(&Product::Kafka.url("")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_rabbitmq() {
+    move_to(&Product::RabbitMq.url("")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_pulsar() {
+    move_to(&Product::Pulsar.url("")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_rocketmq() {
+    move_to(&Product::RocketMq.url("")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn to_another_queue_in_postgres() {
+    move_to(&new_schema()).await;
+}
