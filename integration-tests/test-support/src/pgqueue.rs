@@ -119,7 +119,7 @@ impl BrokerSandbox for Sandbox {
 
     fn subscription(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
         let subscription = Subscription::new(consumer, format!("{topic}.{consumer}"))?;
-        Ok(subscription.with_binding(Self::exchange(topic), KEY).failures_in_database())
+        Ok(subscription.with_binding(Self::exchange(topic), KEY))
     }
 
     fn destination(&self, topic: &str) -> Destination {
@@ -170,6 +170,7 @@ impl BrokerSandbox for Sandbox {
 
     async fn take_down(&self) -> Result<(), BoxError> {
         self.proxy.refuse();
+        self.proxy.cut();
         Ok(())
     }
 

@@ -50,7 +50,7 @@ impl Job<'_> {
         let previous = OptionFuture::from(self.previous_broker.map(aftercommit::connect)).await.transpose();
         let previous = previous.map_err(CommandError::context("failed to connect to the previous broker"))?;
         let all = &config.subscriptions;
-        let planned = with_store!(database, |store| BrokerMove::plan(store, &*broker, previous, all).await);
+        let planned = with_store!(database, |store| BrokerMove::plan(store, &broker, previous, all).await);
         let broker_move = planned.map_err(failed)?;
         // `publish --config` declares the queues too.
         let announced = with_store!(database, |store| announce(store, &*broker, all, Queues::MayExist).await);

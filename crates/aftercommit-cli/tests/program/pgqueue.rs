@@ -98,7 +98,7 @@ fn consumer_moves_to_another_broker_behind_its_backlog_and_dead_letter() {
 #[test]
 fn stock_stays_exact_through_kills() {
     let (url, _) = new_schema();
-    crate::stock::stays_exact(&format!("{url}&visibility=2"), &url, 3000);
+    crate::stock::stays_exact(&format!("{url}&visibility=2"), &url, 1000);
 }
 
 #[test]

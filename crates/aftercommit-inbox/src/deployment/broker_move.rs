@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, ConfigError, Fault, Progress, SourceState, StoreError, Subscription, chain, inert,
+    Broker, BrokerError, ConfigError, Fault, Progress, Severity, SourceState, StoreError, Subscription,
+    chain, inert,
 };
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +36,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// # async fn example<S: InboxStore>(store: S, consumer: Consumer<S>, old: Arc<dyn Broker>, new: Arc<dyn Broker>, orders: Subscription)
 /// # -> Result<(), ConsumerError> {
 /// let subscriptions = [orders.clone()];
-/// if let Some(change) = BrokerMove::plan(&store, &*new, Some(Arc::clone(&old)), &subscriptions).await? {
+/// if let Some(change) = BrokerMove::plan(&store, &new, Some(Arc::clone(&old)), &subscriptions).await? {
 ///     new.declare(&orders).await?;
 ///     let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
 ///     if !queues.is_empty() {
@@ -48,6 +49,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// ```
 #[non_exhaustive]
 pub struct BrokerMove {
+    broker: Arc<dyn Broker>,
+    subscriptions: Vec<Subscription>,
     previous: Arc<dyn Broker>,
     queues: Vec<Queue>,
     control: Option<Arc<dyn ConsumerControl>>,
@@ -77,7 +80,7 @@ impl BrokerMove {
     /// Cancel safe: it only reads.
     pub async fn plan<S: InboxStore>(
         store: &S,
-        broker: &dyn Broker,
+        broker: &Arc<dyn Broker>,
         previous: Option<Arc<dyn Broker>>,
         subscriptions: &[Subscription],
     ) -> Result<Option<Self>, ConsumerError> {
@@ -89,7 +92,7 @@ impl BrokerMove {
                 Err(error) if error.is_retryable() => return Err(error.into()),
                 records => records.unwrap_or_default(),
             };
-            return Ok(refuse_undrained(&records, broker, subscriptions).map(|()| None)?);
+            return Ok(refuse_undrained(&records, &**broker, subscriptions).map(|()| None)?);
         };
         if previous.handover().is_none() {
             let reason = format!(
@@ -100,7 +103,9 @@ impl BrokerMove {
         }
         let mut queues = Vec::new();
         for record in records(control.as_deref(), subscriptions).await? {
-            let Some((index, new)) = successor(&record, broker, &*previous, subscriptions)? else { continue };
+            let Some((index, new)) = successor(&record, &**broker, &*previous, subscriptions)? else {
+                continue;
+            };
             let mut old = new.clone();
             old.source.clone_from(&record.source);
             old.bindings = record.known_bindings();
@@ -108,6 +113,8 @@ impl BrokerMove {
             queues.push(Queue { record, index, old, new: new.clone(), exists });
         }
         Ok(Some(Self {
+            broker: Arc::clone(broker),
+            subscriptions: subscriptions.to_vec(),
             previous,
             queues,
             control,
@@ -128,16 +135,32 @@ impl BrokerMove {
         &self.previous
     }
 
-    /// Waits until the previous broker is closed to publishers and these queues are empty, and logs what it waits for. The new sources
-    /// must be declared first, because other processes begin to publish to them when it is closed.
+    /// Waits until the previous broker is closed to publishers and these queues are empty, and logs what it waits for. It lets the
+    /// broker close only after the new sources have passed their checks, because other processes then begin to publish to them.
     ///
     /// # Cancel safety
     /// If cancelled, the broker may have been closed.
     pub async fn drained(&self) {
         let mut log = WaitLog::default();
+        while let Some(reason) = self.find_refusal().await.unwrap_or_else(|error| Some(chain(&error))) {
+            log.wait(reason).await;
+        }
         while let Some(reason) = self.find_undrained().await.unwrap_or_else(|error| Some(chain(&error))) {
             log.wait(reason).await;
         }
+    }
+
+    async fn find_refusal(&self) -> Result<Option<String>, BrokerError> {
+        for subscription in &self.subscriptions {
+            let findings = self.broker.diagnose(subscription).await?;
+            if let Some(finding) = findings.iter().find(|it| it.severity == Severity::Refuse) {
+                return Ok(Some(format!(
+                    "{} could not start on the new broker: {finding}",
+                    subscription.name()
+                )));
+            }
+        }
+        Ok(None)
     }
 
     async fn find_undrained(&self) -> Result<Option<String>, BrokerError> {

@@ -84,7 +84,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             Some(url) => Some(self.retry(|| connect(url.expose()).err_into()).await?),
             None => None,
         };
-        let plan = || BrokerMove::plan(&self.store, &*broker, previous.clone(), &subscriptions);
+        let plan = || BrokerMove::plan(&self.store, &broker, previous.clone(), &subscriptions);
         let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
         let queues = if self.declares { Queues::DeclaredNext } else { Queues::MayExist };
         if !subscriptions.is_empty() {

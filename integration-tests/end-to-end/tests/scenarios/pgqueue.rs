@@ -127,8 +127,9 @@ async fn produce(store: PgInbox, topic: String, rounds: Arc<AtomicU32>, stop: Ca
             return Ok(());
         }
         for key in 0..KEYS {
-            let event = Event::new(Destination::new(&topic), Message::new(format!("[{key},{round}]")))?;
-            store.outbox().append(&mut transaction, &event.in_sequence(key, round)?).await?;
+            let message = Message::new(format!("[{key},{round}]")).with_id(format!("{key}-{round}"));
+            let event = Event::new(Destination::new(&topic), message).unwrap();
+            store.outbox().append(&mut transaction, &event.in_sequence(key, round).unwrap()).await?;
         }
         Ok::<_, BoxError>(transaction.commit().await?)
     };

@@ -211,9 +211,8 @@ impl PgInbox {
     /// # Cancel safety
     /// As sqlx's `Pool::begin`.
     pub async fn begin(&self) -> Result<sqlx::Transaction<'static, sqlx::Postgres>, StoreError> {
-        self.0
-            .pool
-            .begin()
+        // Unlike the pool's own `begin`, this follows a failover to another host of the URL.
+        sqlx::Transaction::begin(self.acquire().await?, None)
             .await
             .map_err(|source| fault::error(Fault::Unavailable, "beginning a transaction", source))
     }

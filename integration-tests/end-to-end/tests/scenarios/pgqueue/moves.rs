@@ -10,6 +10,7 @@ use aftercommit_inbox::failures::StoredFailures;
 use aftercommit_inbox::failures::admin::Query;
 use aftercommit_inbox::letters::Bulk;
 use aftercommit_outbox::{Relay, RelayError};
+use test_support::logs;
 
 use super::Shop;
 use crate::instance::Instance;
@@ -105,4 +106,22 @@ async fn to_rocketmq() {
 #[tokio::test(flavor = "multi_thread")]
 async fn to_another_queue_in_postgres() {
     move_to(&new_schema()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_broker_stays_open_while_the_new_source_is_missing() {
+    logs::capture();
+    let mut shop = Shop::open(new_schema()).await;
+    let old = shop.url.clone();
+    let first = Instance::start(shop.service(&old).await).await;
+    shop.expect_progress().await;
+    first.stop().await;
+    let new = Product::RabbitMq.url("");
+    let moving = Instance::spawn(shop.service(&new).await.previous_broker(&old).declare(false));
+    logs::wait_for(&["could not start on the new broker", &shop.topic]).await;
+    moving.stop().await;
+
+    let rolled_back = Instance::start(shop.service(&old).await).await;
+    shop.expect_each_event_once_in_order().await;
+    rolled_back.stop().await;
 }
