@@ -48,8 +48,8 @@ pub(crate) struct Config {
     schema_registry: Option<(SecretUrl, Location)>,
     /// At least one. They share their consumer, retry delays and failure storage.
     pub(crate) subscriptions: Vec<Subscription>,
-    /// Whether the file has no `failures` key.
-    has_default_failures: bool,
+    /// Where the file sets `failures`, if it does.
+    failures_at: Option<Location>,
     /// By source. The other sources use the mapping's routes.
     pub(crate) mirrors: BTreeMap<String, Mirror>,
     pub(crate) mapping: Mapping,
@@ -80,7 +80,7 @@ impl Config {
         // Only a command that needs the URL reports what is wrong with it.
         let template = config.broker.as_ref().map(|(template, _)| template.to_string());
         if let Some(url) = broker_url(None, Some(&config)).ok().flatten().or(template) {
-            config.adapt_to_broker(&url);
+            config.adapt_to_broker(&url)?;
         }
         Ok(config)
     }
@@ -91,12 +91,17 @@ impl Config {
     }
 
     /// On a broker that cannot keep failures, they default to the database.
-    pub(crate) fn adapt_to_broker(&mut self, url: &str) {
+    pub(crate) fn adapt_to_broker(&mut self, url: &str) -> Result<(), CommandError> {
         let scheme = url.split(':').next().unwrap_or_default();
         let needs_database = PRODUCTS.iter().any(|it| it.schemes.contains(&scheme) && !it.keeps_failures);
-        if needs_database && self.has_default_failures {
-            self.subscriptions.iter_mut().for_each(|it| it.failures = FailureStorage::Database);
+        if !needs_database || !self.first().has_failures_at_broker() {
+            return Ok(());
         }
+        if let Some(at) = &self.failures_at {
+            return Err(at.error("this broker keeps no retries or dead letters; set failures = \"database\""));
+        }
+        self.subscriptions.iter_mut().for_each(|it| it.failures = FailureStorage::Database);
+        Ok(())
     }
 
     pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CommandError> {
@@ -174,6 +179,14 @@ pub(crate) fn broker_url(
     config: Option<&Config>,
 ) -> Result<Option<String>, CommandError> {
     choose(url::BROKER, option, config, check_broker_url)
+}
+
+/// Like [`broker_url`], for the broker that a process moves from.
+pub(crate) fn previous_broker_url(
+    option: Option<&str>,
+    config: Option<&Config>,
+) -> Result<Option<String>, CommandError> {
+    choose(url::PREVIOUS_BROKER, option, config, check_broker_url)
 }
 
 /// Like [`broker_url`], for the database.

@@ -19,7 +19,7 @@ use aftercommit::ConsumerError;
 use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::{Fault, Signal};
 use aftercommit::inbox::InboxStore as _;
-use aftercommit_diagnostics::check_broker_url;
+use aftercommit::inbox::deployment::BrokerMove;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, StatementStore as _};
 use futures_util::future::join_all;
@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::post::Posts;
 use self::start::Started;
-use crate::args::{ConsumeArgs, url};
-use crate::config::{Config, broker_url, choose, missing_url, required_database_url};
+use crate::args::ConsumeArgs;
+use crate::config::{Config, broker_url, missing_url, previous_broker_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::interrupt::stoppable;
 use crate::service::Service;
@@ -40,7 +40,7 @@ const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor -
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     let mut config = Config::load(&args.config, args.database.as_deref())?;
-    args.broker.iter().for_each(|url| config.adapt_to_broker(url));
+    args.broker.iter().try_for_each(|url| config.adapt_to_broker(url))?;
     let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
     // Before it waits for a server.
     let posts = config.posting.as_ref().map(Posts::new).transpose()?;
@@ -60,9 +60,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     };
     let previous_broker = match args.samples {
         Some(_) => None,
-        None => {
-            choose(url::PREVIOUS_BROKER, args.previous_broker.as_deref(), Some(&config), check_broker_url)?
-        }
+        None => previous_broker_url(args.previous_broker.as_deref(), Some(&config))?,
     };
     let url = required_database_url(args.database.as_deref(), Some(&config))?;
     let purpose = if is_service { Purpose::Service } else { Purpose::Check };
@@ -187,13 +185,16 @@ impl Job<'_> {
         let Some((broker, broker_move)) = service.retry(stop, async || self.connect().await).await? else {
             return Ok(exit::OK);
         };
-        if let Some(change) = broker_move {
-            self.leave_previous_broker(&change, &effects).await?;
+        if let Some(change) = &broker_move {
+            self.leave_previous_broker(change, &effects).await?;
             if stop.is_cancelled() {
                 return Ok(exit::OK);
             }
         }
-        let Some(started) = service.retry(stop, async || self.start(&broker, &effects).await).await? else {
+        let previous = broker_move.as_ref().map(BrokerMove::previous);
+        let Some(started) =
+            service.retry(stop, async || self.start(&broker, previous, &effects).await).await?
+        else {
             return Ok(exit::OK);
         };
         let Started { consumers: running, mirrors, relay } = started;

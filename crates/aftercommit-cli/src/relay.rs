@@ -24,10 +24,14 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
     let (broker, database) = args.urls()?;
+    let previous = args.previous_broker_url()?;
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
-        let started = service.retry(stop, async || start(args, &broker, &database).await).await?;
+        let awaits_move = previous.is_some() && args.service.wait.is_none();
+        let service = if awaits_move { service.with_wait(Duration::MAX) } else { service };
+        let started =
+            service.retry(stop, async || start(args, &broker, previous.as_deref(), &database).await).await?;
         let Some((running, broker, database)) = started else { return Ok(exit::OK) };
         output::err("publishing events; press Ctrl-C to stop");
         service.watch_relay(running.health());
@@ -51,15 +55,17 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
 async fn start(
     args: &RelayArgs,
     broker: &str,
+    previous: Option<&str>,
     database: &str,
 ) -> Result<(Running, Arc<dyn Broker>, Database), CommandError> {
     let broker = aftercommit::connect(broker)
         .await
         .map_err(CommandError::context("failed to connect to the broker"))?;
+    let previous = connect_previous(previous).await?;
     let store = args.store.for_relay(args.tuning.lanes);
     let database = Database::open_for(Purpose::Service, database, &store, DatabaseLabel::ONLY).await?;
     let running: Result<Running, CommandError> =
-        with_store!(&database, |store| start_on(args, store.outbox(), &broker).await);
+        with_store!(&database, |store| start_on(args, store.outbox(), &broker, previous).await);
     match running {
         Ok(running) => Ok((running, broker, database)),
         Err(error) => {
@@ -73,8 +79,18 @@ async fn start_on<S: OutboxStore>(
     args: &RelayArgs,
     outbox: S,
     broker: &Arc<dyn Broker>,
+    previous: Option<Arc<dyn Broker>>,
 ) -> Result<Running, CommandError> {
-    start_relay(args.configure(Relay::new(outbox))?, &args.store, broker).await
+    let relay = previous.into_iter().fold(Relay::new(outbox), Relay::previous_broker);
+    start_relay(args.configure(relay)?, &args.store, broker).await
+}
+
+pub(crate) async fn connect_previous(url: Option<&str>) -> Result<Option<Arc<dyn Broker>>, CommandError> {
+    let Some(url) = url else { return Ok(None) };
+    aftercommit::connect(url)
+        .await
+        .map(Some)
+        .map_err(CommandError::context("failed to connect to the previous broker"))
 }
 
 /// Starts a relay that reports its failed events.

@@ -155,8 +155,10 @@ pub trait Broker: Send + Sync {
     /// As [`source`](Self::source).
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let place = format!("the dead letters of {}", subscription.consumer);
-        let reason =
-            format!("{} keeps none; read them from the database with StoredFailures", self.product());
+        let reason = format!(
+            "{} keeps none; read them from the database with StoredFailures, or with --database",
+            self.product()
+        );
         Err(BrokerError::Topology { place, reason, source: None })
     }
 

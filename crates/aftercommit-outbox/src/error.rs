@@ -25,8 +25,8 @@ pub enum RelayError {
         "shutdown timed out after {0:?} with events in flight; unconfirmed events are resent after their lease"
     )]
     ShutdownTimedOut(Duration),
-    /// Another relay publishes the same events, and only one of the two uses PostgreSQL as its broker.
-    #[error("{0}, so their events could overtake each other; this relay can start once that one has stopped")]
+    /// A move from or to PostgreSQL as the broker has not ended its use of the old broker.
+    #[error("the relay cannot change its broker yet: {0}")]
     OtherBroker(String),
 }
 

@@ -1,5 +1,6 @@
 //! Configures a relay.
 
+mod broker_move;
 mod broker_probe;
 pub(crate) mod health;
 mod heartbeat;
@@ -46,6 +47,7 @@ pub struct Relay<S: OutboxStore> {
     settings: Settings,
     consumers: Vec<Subscription>,
     on_failed: Option<OnFailed>,
+    previous_broker: Option<Arc<dyn Broker>>,
 }
 
 /// Clones share the store. Start a clone to be able to repeat a failed start.
@@ -56,6 +58,7 @@ impl<S: OutboxStore> Clone for Relay<S> {
             settings: self.settings.clone(),
             consumers: self.consumers.clone(),
             on_failed: self.on_failed.clone(),
+            previous_broker: self.previous_broker.clone(),
         }
     }
 }
@@ -73,7 +76,13 @@ impl<S: OutboxStore> Relay<S> {
     /// Creates a relay with default settings.
     #[must_use]
     pub fn new(store: S) -> Self {
-        Self { store: Arc::new(store), settings: Settings::default(), consumers: Vec::new(), on_failed: None }
+        Self {
+            store: Arc::new(store),
+            settings: Settings::default(),
+            consumers: Vec::new(),
+            on_failed: None,
+            previous_broker: None,
+        }
     }
 
     /// Sets the number of lanes that claim events concurrently. Default: 2, so that one publishes while the other
@@ -269,6 +278,14 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
+    /// Names the PostgreSQL broker that this outbox was published to before. The relay then starts only once that is
+    /// [closed](aftercommit_core::handover), and until then fails with the retryable [`RelayError::OtherBroker`].
+    #[must_use]
+    pub fn previous_broker(mut self, broker: Arc<dyn Broker>) -> Self {
+        self.previous_broker = Some(broker);
+        self
+    }
+
     /// Checks the settings, database and broker, and starts the relay in the background.
     ///
     /// # Errors
@@ -277,8 +294,8 @@ impl<S: OutboxStore> Relay<S> {
     /// # Cancel safety
     /// Cancel safe: nothing is claimed before it returns.
     pub async fn start(self, broker: Arc<dyn Broker>) -> Result<Running, RelayError> {
-        let Self { store, settings, consumers, on_failed } = self;
-        start::spawn(store, broker, settings, consumers, on_failed).await
+        let Self { store, settings, consumers, on_failed, previous_broker } = self;
+        start::spawn(store, broker, previous_broker, settings, consumers, on_failed).await
     }
 
     /// Runs the relay until `until` completes, then shuts down gracefully: stops claiming and finishes events in

@@ -187,6 +187,12 @@ pub trait OutboxStore: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Returns the latest heartbeat of any relay, running or not, which shows the broker that this outbox has used. Default: none. A store
+    /// that wraps another should forward this call.
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
+        Ok(None)
+    }
+
     /// Returns the store for the routes of [required consumers](crate::Relay::require_route). With `None`, the default, a relay
     /// pauses while a route is missing but republishes nothing. A store that wraps another should forward this call.
     fn route_store(&self) -> Option<Arc<dyn RouteStore>> {

@@ -139,7 +139,15 @@ pub(crate) async fn record_relay(db: &dyn Database, heartbeat: &RelayHeartbeat) 
 }
 
 pub(crate) async fn running_relays(db: &dyn Database) -> Result<Vec<RelayHeartbeat>, StoreError> {
-    let sql = format!("SELECT instance, conditions FROM {{relays}} WHERE {}", is_running(db.dialect()));
+    relays(db, &format!("WHERE {}", is_running(db.dialect()))).await
+}
+
+pub(crate) async fn last_relay(db: &dyn Database) -> Result<Option<RelayHeartbeat>, StoreError> {
+    Ok(relays(db, "ORDER BY seen_at DESC LIMIT 1").await?.pop())
+}
+
+async fn relays(db: &dyn Database, selection: &str) -> Result<Vec<RelayHeartbeat>, StoreError> {
+    let sql = format!("SELECT instance, conditions FROM {{relays}} {selection}");
     let rows = if_allowed(db, "{relays}", READ_WRITE, db.select("listing the relays", &sql, &[])).await?;
     Ok(rows.iter().map(|row| conditions::decode_relay(row.string(0), &row.string(1))).collect())
 }

@@ -69,8 +69,13 @@ pub(crate) enum BrokerSource {
     Connected(Arc<dyn Broker>),
 }
 
+pub(crate) struct Brokers {
+    current: Arc<dyn Broker>,
+    previous: Option<Arc<dyn Broker>>,
+}
+
 /// Starts the relay with these required consumers and this topic prefix. It hides the outbox's type, so that a store needs an outbox only for a relay.
-type StartRelay = Box<dyn Fn(Arc<dyn Broker>, Vec<Subscription>, &str) -> StartingRelay + Send + Sync>;
+type StartRelay = Box<dyn Fn(&Brokers, Vec<Subscription>, &str) -> StartingRelay + Send + Sync>;
 type StartingRelay = BoxFuture<'static, Result<aftercommit_outbox::Running, RelayError>>;
 
 impl<S: InboxStore + RetentionStore + Clone> Service<S> {
@@ -139,9 +144,12 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
     {
         let relay = configure(Relay::new(self.parts.store.outbox()));
         self.parts.republishing = relay.published_retention().unwrap_or(Duration::MAX).max(REPUBLISHING_TIME);
-        self.parts.relay = Some(Box::new(move |broker, required, prefix| {
+        self.parts.relay = Some(Box::new(move |brokers, required, prefix| {
             let relay = if prefix.is_empty() { relay.clone() } else { relay.clone().topic_prefix(prefix) };
-            Box::pin(required.into_iter().fold(relay, Relay::require_route).start(broker))
+            let relay = brokers.previous.iter().cloned().fold(relay, Relay::previous_broker);
+            Box::pin(
+                required.into_iter().fold(relay, Relay::require_route).start(Arc::clone(&brokers.current)),
+            )
         }));
         self
     }

@@ -26,23 +26,23 @@ const PUBLISHES_IN_FLIGHT: usize = 1_000;
 /// The two that the store's pool has beside its lanes, the broker's pool of five, and its listener.
 const OTHER_CONNECTIONS: usize = 2 + 5 + 1;
 
-/// The `max_batch` of [`Handler::Batch`].
-pub(crate) const BATCH: usize = 100;
+/// Its prefetch is well below the short queue of `pgqueue-backlog`.
+pub(crate) const SMALL_BATCH: Handler = Handler::Batch(100);
 
 /// What the consumer calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Handler {
     /// One transaction with one insert per message.
     Single,
-    /// One transaction with one insert per batch.
-    Batch,
+    /// One transaction with one insert per batch of at most this size.
+    Batch(usize),
 }
 
 impl Handler {
     pub(crate) const fn lanes(self) -> usize {
         match self {
             Self::Single => 8,
-            Self::Batch => 4,
+            Self::Batch(_) => 4,
         }
     }
 
@@ -109,12 +109,12 @@ impl PgQueue {
                 });
                 Consumer::new(store, insert)
             }
-            Handler::Batch => {
+            Handler::Batch(size) => {
                 let insert = batch_fn(move |db, messages| {
                     starts.record(messages.iter().map(|message| app::text(message)));
                     Box::pin(app::apply_all(db, messages))
                 });
-                Consumer::batch(store, insert).max_batch(BATCH)
+                Consumer::batch(store, insert).max_batch(size)
             }
         };
         Ok(consumer.lanes(handler.lanes()).start(broker, self.subscription.clone()).await?)

@@ -12,7 +12,7 @@ use self::consumers::Consumers;
 use self::tuning::Tuning;
 use super::duration::parse_duration;
 use super::{ConnectionArgs, ServiceArgs, StoreArgs, url};
-use crate::config::{broker_url, missing_url, required_database_url};
+use crate::config::{broker_url, missing_url, previous_broker_url, required_database_url};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,6 +34,9 @@ pub(crate) struct RelayArgs {
     /// URL of the broker to publish to [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
+    /// URL of the PostgreSQL broker that was used before. The relay waits until that is closed [env: AFTERCOMMIT_PREVIOUS_BROKER_URL]
+    #[arg(long, value_name = "URL")]
+    previous_broker: Option<url::SecretUrl>,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
@@ -106,6 +109,10 @@ impl RelayArgs {
         let broker =
             broker_url(self.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
         Ok((broker, required_database_url(self.connection.database.as_deref(), config.as_ref())?))
+    }
+
+    pub(crate) fn previous_broker_url(&self) -> Result<Option<String>, CommandError> {
+        previous_broker_url(self.previous_broker.as_deref(), self.connection.load()?.as_ref())
     }
 
     pub(super) fn notes(&self) -> Vec<String> {

@@ -3,7 +3,7 @@
 use aftercommit_diagnostics::command::CommandError;
 
 pub(crate) const BROKER: UrlSetting = UrlSetting { option: "--broker", variable: "AFTERCOMMIT_BROKER_URL" };
-/// The broker that `consume` moves from.
+/// The broker that `consume` or `relay` moves from.
 pub(crate) const PREVIOUS_BROKER: UrlSetting =
     UrlSetting { option: "--previous-broker", variable: "AFTERCOMMIT_PREVIOUS_BROKER_URL" };
 pub(crate) const DATABASE: UrlSetting =

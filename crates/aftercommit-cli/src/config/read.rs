@@ -151,7 +151,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     if posting.is_some() || is_ordered {
         subscription.failures = FailureStorage::Database;
     }
-    let has_default_failures = failures.is_none();
+    let failures_at = failures.as_ref().map(|entry| entry.at.clone());
     if let Some(entry) = &failures {
         subscription.failures = entry.parse(parse_storage)?;
         let is_verified = posting.as_ref().is_some_and(|posting| posting.verifies);
@@ -238,7 +238,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     Ok(Config {
         broker: broker.map(url).transpose()?,
         previous_broker: previous_broker.map(url).transpose()?,
-        has_default_failures,
+        failures_at,
         database: database.map(url).transpose()?,
         schema_registry: schema_registry.map(url).transpose()?,
         retention: retention.map(|age| retention_age(&age, &subscription)).transpose()?,

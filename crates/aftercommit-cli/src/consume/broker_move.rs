@@ -34,6 +34,7 @@ impl Job<'_> {
             };
             let Some(running) = service.retry(stop, start).await? else { return Ok(()) };
             output::err(format!("consuming from {} until it is drained", change.previous().identity()));
+            change.report_to(&running.health());
             service.set_moving(true);
             running
                 .until(async { stop.run_until_cancelled(change.drained()).await.unwrap_or_default() })
@@ -45,7 +46,9 @@ impl Job<'_> {
         service.set_moving(false);
         finished.unwrap_or(Ok(())).map_err(failed)?;
         if !stop.is_cancelled() {
-            output::err("left the previous broker; remove it from the settings once all instances have");
+            output::err(
+                "this process has left the previous broker; once all instances have, remove it from their settings",
+            );
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ impl Job<'_> {
     pub(super) async fn start_relay(
         &self,
         broker: &Arc<dyn Broker>,
+        previous: Option<&Arc<dyn Broker>>,
     ) -> Result<Option<Running>, CommandError> {
         if !self.config.has_relay {
             return Ok(None);
@@ -28,6 +29,7 @@ impl Job<'_> {
         }
         with_store!(self.database, |store| {
             let relay = routes.into_iter().fold(Relay::new(store.outbox()), Relay::require_route);
+            let relay = previous.cloned().into_iter().fold(relay, Relay::previous_broker);
             start_relay(relay, &self.args.store, broker).await.map(Some)
         })
     }

@@ -11,11 +11,12 @@ use aftercommit::{Broker, Consumer, ConsumerError, Message, Retention, Running, 
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, MirrorDatabase as _};
 use aftercommit_statements::{Effects, StatementStore as _};
-use futures_util::future::{LocalBoxFuture, OptionFuture};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 
 use super::{Job, TABLES_ADVICE, check, failed};
 use crate::database::with_store;
+use crate::relay::connect_previous;
 
 /// Within Prometheus's usual scrape interval.
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
@@ -47,8 +48,7 @@ impl Job<'_> {
         }
         let broker = aftercommit::connect(self.broker).await;
         let broker = broker.map_err(CommandError::context("failed to connect to the broker"))?;
-        let previous = OptionFuture::from(self.previous_broker.map(aftercommit::connect)).await.transpose();
-        let previous = previous.map_err(CommandError::context("failed to connect to the previous broker"))?;
+        let previous = connect_previous(self.previous_broker).await?;
         let all = &config.subscriptions;
         let planned = with_store!(database, |store| BrokerMove::plan(store, &broker, previous, all).await);
         let broker_move = planned.map_err(failed)?;
@@ -72,6 +72,7 @@ impl Job<'_> {
     pub(super) async fn start(
         &self,
         broker: &Arc<dyn Broker>,
+        previous: Option<&Arc<dyn Broker>>,
         effects: &Arc<Effects>,
     ) -> Result<Started, CommandError> {
         let Self { config, database, mapping, .. } = *self;
@@ -100,7 +101,7 @@ impl Job<'_> {
                 self.with_limits(consumer, vec![subscription.clone()])
             }));
         }
-        let relay = self.start_relay(broker).await?;
+        let relay = self.start_relay(broker, previous).await?;
         if self.posts.is_some() {
             starts
                 .push(self.routed(routed, effects, relay.as_ref().map(outbox::Running::wake_handle)).await?);

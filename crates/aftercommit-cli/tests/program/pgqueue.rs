@@ -38,6 +38,8 @@ fn one_url_serves_every_command_and_failures_default_to_the_database() {
     let home = Home::new();
     let (url, schema) = new_schema();
     query(&url, EFFECTS);
+    configure(&home, &url, &format!("broker = '{url}'\nfailures = 'broker'"));
+    assert_prints(&run(&home, "consume --check").expect(2), &["c.toml:8: ", "set failures = \"database\""]);
     configure(&home, &url, &format!("broker = '{url}'\nmigrate = false"));
     assert_prints(&run(&home, "doctor").expect(1), &["the broker's tables do not exist"]);
     assert_prints(

@@ -108,6 +108,10 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         self.inner.record_heartbeat(heartbeat).await
     }
 
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
+        self.inner.last_relay().await
+    }
+
     async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
         self.inner.running_relays().await
     }

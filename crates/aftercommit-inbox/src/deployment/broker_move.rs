@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, ConfigError, Fault, Progress, Severity, SourceState, StoreError, Subscription,
-    chain, inert,
+    Broker, BrokerError, ConfigError, Fault, Progress, Severity, Signal, SourceState, StoreError,
+    Subscription, chain, inert,
 };
 use tokio::time::{Instant, sleep};
 
@@ -17,6 +17,7 @@ use crate::control::{ConsumerControl, InstanceState};
 use crate::error::ConsumerError;
 use crate::failures::Scope;
 use crate::failures::admin::FailureAdmin;
+use crate::health::Health;
 use crate::retention::ProgressStore;
 use crate::store::InboxStore;
 
@@ -24,6 +25,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often an unchanged wait is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A longer wait for the other processes is shown in the status.
+const USUAL_DEPLOY: Duration = Duration::from_secs(45);
 
 /// The steps between declaring a process's sources on a new broker and starting its consumers and relay there.
 ///
@@ -53,6 +57,8 @@ pub struct BrokerMove {
     subscriptions: Vec<Subscription>,
     previous: Arc<dyn Broker>,
     queues: Vec<Queue>,
+    /// Down while the move needs an operator.
+    signal: Signal,
     control: Option<Arc<dyn ConsumerControl>>,
     failures: Option<Arc<dyn FailureAdmin>>,
     progress: Option<Arc<dyn ProgressStore>>,
@@ -84,6 +90,13 @@ impl BrokerMove {
         previous: Option<Arc<dyn Broker>>,
         subscriptions: &[Subscription],
     ) -> Result<Option<Self>, ConsumerError> {
+        if let Some(previous) = previous.as_ref().filter(|it| it.handover().is_none()) {
+            let reason = format!(
+                "only a broker in PostgreSQL can be closed and drained, not {}; remove it",
+                previous.product()
+            );
+            return Err(invalid(reason).into());
+        }
         let control = store.consumer_control();
         let identity = broker.identity();
         let Some(previous) = previous.filter(|it| it.identity().differs_from(&identity)) else {
@@ -94,13 +107,6 @@ impl BrokerMove {
             };
             return Ok(refuse_undrained(&records, &**broker, subscriptions).map(|()| None)?);
         };
-        if previous.handover().is_none() {
-            let reason = format!(
-                "only a broker in PostgreSQL can be closed and drained, not {}; remove it",
-                previous.product()
-            );
-            return Err(invalid(reason).into());
-        }
         let mut queues = Vec::new();
         for record in records(control.as_deref(), subscriptions).await? {
             let Some((index, new)) = successor(&record, &**broker, &*previous, subscriptions)? else {
@@ -117,6 +123,7 @@ impl BrokerMove {
             subscriptions: subscriptions.to_vec(),
             previous,
             queues,
+            signal: Signal::up("move to another broker"),
             control,
             failures: store.failure_admin(),
             progress: store.progress_store(),
@@ -127,6 +134,11 @@ impl BrokerMove {
     /// successor in [`plan`](Self::plan), whose handler it needs.
     pub fn queues(&self) -> impl Iterator<Item = (usize, &Subscription)> {
         self.queues.iter().filter(|queue| queue.exists).map(|queue| (queue.index, &queue.old))
+    }
+
+    /// Makes the status of these consumers on the previous broker show why the move is stuck. It does not affect their readiness.
+    pub fn report_to(&self, health: &Health) {
+        self.queues.iter().for_each(|queue| health.report_signal(&queue.old.source, &self.signal));
     }
 
     /// Returns the previous broker.
@@ -142,10 +154,21 @@ impl BrokerMove {
     /// If cancelled, the broker may have been closed.
     pub async fn drained(&self) {
         let mut log = WaitLog::default();
-        while let Some(reason) = self.find_refusal().await.unwrap_or_else(|error| Some(chain(&error))) {
+        let or_error = |found: Result<_, BrokerError>| found.unwrap_or_else(|error| Some(chain(&error)));
+        while let Some(reason) = or_error(self.find_refusal().await) {
+            self.signal.set_down(&*reason);
             log.wait(reason).await;
         }
-        while let Some(reason) = self.find_undrained().await.unwrap_or_else(|error| Some(chain(&error))) {
+        self.signal.set_up();
+        let began = Instant::now();
+        while let Some(reason) = or_error(self.close().await) {
+            if began.elapsed() > USUAL_DEPLOY {
+                self.signal.set_down(format!("waiting to leave the previous broker: {reason}"));
+            }
+            log.wait(reason).await;
+        }
+        self.signal.set_up();
+        while let Some(reason) = or_error(self.find_backlog().await) {
             log.wait(reason).await;
         }
     }
@@ -163,13 +186,12 @@ impl BrokerMove {
         Ok(None)
     }
 
-    async fn find_undrained(&self) -> Result<Option<String>, BrokerError> {
-        let names = Vec::from_iter(self.queues.iter().map(|queue| queue.old.source.as_str()));
-        if let Some(handover) = self.previous.handover()
-            && let Some(obstacle) = handover.close(&names).await?
-        {
-            return Ok(Some(obstacle));
-        }
+    async fn close(&self) -> Result<Option<String>, BrokerError> {
+        let Some(handover) = self.previous.handover() else { return Ok(None) };
+        handover.close(&Vec::from_iter(self.queues.iter().map(|queue| queue.old.source.as_str()))).await
+    }
+
+    async fn find_backlog(&self) -> Result<Option<String>, BrokerError> {
         for Queue { old, .. } in &self.queues {
             if self.previous.source_state(old).await? == SourceState::Missing {
                 continue;
@@ -210,7 +232,7 @@ impl BrokerMove {
             }
         }
         tracing::info!(
-            "this process has left {}; once all instances have logged this, remove the previous broker from their settings",
+            "this process has left the previous broker, {}; once all instances have, remove it from their settings",
             self.previous.identity()
         );
         Ok(())

@@ -1,35 +1,11 @@
-//! Finds the relays that take this one's events to another broker.
+//! Warns of relays that take this one's events to another broker.
 
 use std::collections::HashSet;
 
 use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{chain, handover, inert};
+use aftercommit_core::{chain, inert};
 
-use crate::error::RelayError;
 use crate::store::erased::AnyOutbox;
-
-/// A move from or to the PostgreSQL broker keeps the order only if the old broker's relays stop before the new one's start.
-pub(crate) async fn refuse_overlap(store: &dyn AnyOutbox, own: &RelayTarget) -> Result<(), RelayError> {
-    let relays = match store.running_relays().await {
-        Err(error) if error.is_retryable() => return Err(error.into()),
-        // The heartbeat reports a missing table.
-        relays => relays.unwrap_or_default(),
-    };
-    let is_postgres = |target: &RelayTarget| target.broker.kind == handover::BROKER;
-    for relay in relays {
-        if let Some(other) =
-            relay.target.as_ref().filter(|it| it.conflicts_with(own) && is_postgres(it) != is_postgres(own))
-        {
-            let process = inert(relay.process());
-            return Err(RelayError::OtherBroker(format!(
-                "the relay {process} publishes this outbox to {}, and this relay would publish to {}",
-                inert(other),
-                inert(own)
-            )));
-        }
-    }
-    Ok(())
-}
 
 #[derive(Default)]
 pub(crate) struct OtherRelays {

@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
-use crate::relay::other_relays::{OtherRelays, refuse_overlap};
+use crate::relay::other_relays::OtherRelays;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
 use crate::relay::running::{Running, WakeHandle};
@@ -37,6 +37,7 @@ const INITIAL_BATCH: usize = 200;
 pub(super) fn spawn(
     store: Arc<dyn AnyOutbox>,
     broker: Arc<dyn Broker>,
+    previous_broker: Option<Arc<dyn Broker>>,
     settings: Settings,
     consumers: Vec<Subscription>,
     on_failed: Option<OnFailed>,
@@ -47,7 +48,7 @@ pub(super) fn spawn(
         let prefix = &settings.topic_prefix;
         let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
         let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
-        refuse_overlap(&*store, &target).await?;
+        super::broker_move::check(&*store, &target, previous_broker.as_deref()).await?;
         let mut others = OtherRelays::default();
         others.compare(&*store, &target).await;
         let metrics = Metrics::new(store.product(), broker.product());

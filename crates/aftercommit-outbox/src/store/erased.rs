@@ -30,6 +30,7 @@ erased_trait! {
         fn backlog(self: &Self) -> Call<'_, Backlog>;
         fn check_scheduled(self: &Self) -> Call<'_, ()>;
         fn record_heartbeat<'a>(self: &'a Self, heartbeat: &'a RelayHeartbeat) -> Call<'a, ()>;
+        fn last_relay(self: &Self) -> Call<'_, Option<RelayHeartbeat>>;
         fn running_relays(self: &Self) -> Call<'_, Vec<RelayHeartbeat>>;
     }
 }

@@ -22,7 +22,9 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             let start = || consumer.clone().start(Arc::clone(change.previous()), queue.clone());
             let starting = self.retry(|| start().map_err(ServiceError::starting(queue)));
             let Some(running) = stop.run_until_cancelled(starting).await else { return Ok(()) };
-            self.add_consumer(started, running?);
+            let running = running?;
+            change.report_to(&running.health());
+            self.add_consumer(started, running);
         }
         self.handle.state().is_moving = true;
         if let Some(consumers) = started.consumers.take() {

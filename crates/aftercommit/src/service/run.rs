@@ -132,7 +132,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
 
     async fn start_unless_stopped(&self, started: &mut Started) -> Option<Result<(), ServiceError>> {
         let stop = &self.handle.stop;
-        let (broker, broker_move) = match stop.run_until_cancelled(self.connect()).await? {
+        let (brokers, broker_move) = match stop.run_until_cancelled(self.connect()).await? {
             Ok(connected) => connected,
             Err(error) => return Some(Err(error)),
         };
@@ -141,7 +141,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         {
             return Some(Err(error));
         }
-        stop.run_until_cancelled(self.start(broker, started)).await
+        stop.run_until_cancelled(self.start(brokers, started)).await
     }
 }
 

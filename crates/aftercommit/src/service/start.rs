@@ -10,7 +10,7 @@ use aftercommit_inbox::{InboxStore, Retention, RetentionStore, Running};
 use futures_util::TryFutureExt as _;
 
 use super::defaults::{log_guarantees, resolve_sources, verifiable_route};
-use super::{BrokerSource, Parts, ServiceError};
+use super::{BrokerSource, Brokers, Parts, ServiceError};
 use crate::{connect, product_of};
 
 const FIRST_DELAY: Duration = Duration::from_millis(250);
@@ -73,8 +73,8 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         self.handle.state().monitor = Some(Monitor::new(&self.store, sides.into_iter().flatten()));
     }
 
-    /// Returns the broker with the consumers' sources, and the move that must precede their start. Cancel safe.
-    pub(super) async fn connect(&self) -> Result<(Arc<dyn Broker>, Option<BrokerMove>), ServiceError> {
+    /// Declares the consumers' sources, and returns the move that must precede their start. Cancel safe.
+    pub(super) async fn connect(&self) -> Result<(Brokers, Option<BrokerMove>), ServiceError> {
         let broker = match &self.broker {
             BrokerSource::Url(url) => self.retry(|| connect(url.expose()).err_into()).await?,
             BrokerSource::Connected(broker) => Arc::clone(broker),
@@ -101,15 +101,12 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
                 .await?;
             }
         }
-        Ok((broker, broker_move))
+        Ok((Brokers { current: broker, previous }, broker_move))
     }
 
     /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.
-    pub(super) async fn start(
-        &self,
-        broker: Arc<dyn Broker>,
-        started: &mut Started,
-    ) -> Result<(), ServiceError> {
+    pub(super) async fn start(&self, brokers: Brokers, started: &mut Started) -> Result<(), ServiceError> {
+        let broker = Arc::clone(&brokers.current);
         let retentions = self.default_retentions(&*broker).await?;
         for (subscription, consumer) in &self.consumers {
             let consumer = match (consumer.retention_age(), retentions.get(&subscription.consumer)) {
@@ -122,7 +119,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             log_guarantees(subscription, &consumer, self.prunes);
             self.add_consumer(started, next);
         }
-        started.relay = self.retry(|| self.start_relay(&broker).err_into()).await?;
+        started.relay = self.retry(|| self.start_relay(&brokers).err_into()).await?;
         self.handle.state().relay =
             started.relay.as_ref().map(|it| (it.signals().to_vec(), it.wake_handle()));
         self.handle.started.cancel();
@@ -158,14 +155,15 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
 
     async fn start_relay(
         &self,
-        broker: &Arc<dyn Broker>,
+        brokers: &Brokers,
     ) -> Result<Option<aftercommit_outbox::Running>, aftercommit_outbox::RelayError> {
         let Some(start) = &self.relay else { return Ok(None) };
+        let broker = &brokers.current;
         let mut routes = Vec::new();
         for (subscription, _) in &self.consumers {
             routes.extend(verifiable_route(&**broker, subscription).await?);
         }
-        let running = start(Arc::clone(broker), routes.clone(), &self.topic_prefix).await?;
+        let running = start(brokers, routes.clone(), &self.topic_prefix).await?;
         tracing::info!(
             required_queues = ?Vec::from_iter(routes.iter().map(|route| &route.source)),
             "the relay publishes each event to {} at least once; only events with a sequence can keep their order after a failed publish",

@@ -90,6 +90,7 @@ erase! {
     async fn check_scheduled() -> Result<()>;
     async fn record_heartbeat(heartbeat: &aftercommit_core::facts::RelayHeartbeat) -> Result<()>;
     async fn running_relays() -> Result<Vec<aftercommit_core::facts::RelayHeartbeat>>;
+    async fn last_relay() -> Result<Option<aftercommit_core::facts::RelayHeartbeat>>;
 }
 
 forward! {

@@ -279,6 +279,10 @@ impl OutboxStore for MySqlOutbox {
         self.scheduler.backlog(&self.inbox).await
     }
 
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
+        crate::facts::last_relay(&self.inbox).await
+    }
+
     async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
         crate::facts::running_relays(&self.inbox).await
     }

@@ -22,7 +22,7 @@ use crate::sharing::lock;
 /// The payload is `table` or `schema.table`. A second line may name the sender, and a third its [`Subjects`].
 const CHANNEL: &str = "aftercommit";
 
-/// The least time between two notifications. A woken relay polls quickly for longer than this.
+/// By default, the least time between two notifications. A woken relay polls quickly for longer than this.
 const BATCH_INTERVAL: Duration = Duration::from_millis(25);
 
 /// How often a listener checks its connection, which would otherwise not notice that the server has gone.
@@ -43,6 +43,7 @@ pub struct PgNotifier {
     qualified: String,
     /// The start of this notifier's own payloads.
     payload: String,
+    batch_interval: Duration,
     /// `Some` while a task sends notifications, with the subjects of the next one.
     sending: Arc<Mutex<Option<Subjects>>>,
 }
@@ -53,7 +54,18 @@ impl PgNotifier {
     pub fn new(schema: &str, table: &str) -> Self {
         let qualified = format!("{schema}.{table}");
         let payload = format!("{qualified}\n{:x}", RandomState::new().hash_one(()));
-        Self { table: table.to_owned(), qualified, payload, sending: Arc::default() }
+        Self {
+            table: table.to_owned(),
+            qualified,
+            payload,
+            batch_interval: BATCH_INTERVAL,
+            sending: Arc::default(),
+        }
+    }
+
+    #[cfg(feature = "pgqueue")]
+    pub(super) fn with_batch_interval(self, batch_interval: Duration) -> Self {
+        Self { batch_interval, ..self }
     }
 
     /// Sends a notification in the background: at once, or together with others when the batch interval ends.
@@ -69,6 +81,7 @@ impl PgNotifier {
         }
         let pool = pool.clone();
         let payload = self.payload.clone();
+        let batch_interval = self.batch_interval;
         // Also runs if the task's runtime shuts down, so that another runtime can send the next notification.
         let sending = scopeguard::guard(Arc::clone(&self.sending), |sending| *lock(&sending) = None);
         runtime.spawn(async move {
@@ -78,7 +91,7 @@ impl PgNotifier {
                 if let Err(error) = with_timeout(TIMEOUT, send(&pool, &sql)).await {
                     tracing::debug!(%error, "failed to send a notification; other processes rely on their polls");
                 }
-                sleep(BATCH_INTERVAL).await;
+                sleep(batch_interval).await;
             }
             scopeguard::ScopeGuard::into_inner(sending);
         });

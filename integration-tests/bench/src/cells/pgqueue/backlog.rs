@@ -1,12 +1,12 @@
 //! The PostgreSQL broker with a million waiting messages against ten thousand. `--messages` scales both.
 //!
-//! Each side keeps its database through all rounds, so their inboxes grow alike. A pass tops up the queue, starts the consumer
-//! of `pgqueue-set`, and times it from the first handler's start to that of the 8,000th message. The batch handler leaves the
+//! Each side keeps its database through all rounds, so their inboxes grow alike. A pass tops up the queue, starts a consumer
+//! with batches of 100, and times it from the first handler's start to that of the 8,000th message. The batch handler leaves the
 //! queue the largest share of the work.
 
 use crate::error::Result;
 use crate::options::Options;
-use crate::pgqueue::{Handler, PgQueue};
+use crate::pgqueue::{PgQueue, SMALL_BATCH};
 use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::starts::Starts;
@@ -40,7 +40,7 @@ async fn rate(queue: &PgQueue, waiting: u32, timed: u32) -> Result<f64> {
     for _ in 0..PASSES {
         queue.fill_to(waiting).await?;
         let starts = Starts::new(timed);
-        let running = queue.start(queue.connect().await?, Handler::Batch, &starts).await?;
+        let running = queue.start(queue.connect().await?, SMALL_BATCH, &starts).await?;
         let waited = starts.wait().await;
         // If the consumer has failed, its error says more than the stall.
         running.until(async {}).await?;

@@ -1,13 +1,13 @@
 //! The PostgreSQL broker after 200,000 messages beside an open snapshot, against a new database without one.
 //!
 //! Those messages pass through the queue after the snapshot is taken, so vacuum can remove none of their row versions. Each run
-//! then drains 30,000 more with the consumer of `pgqueue-set`. `--messages` scales both numbers.
+//! then drains 30,000 more in batches of 100. `--messages` scales both numbers.
 
 use sqlx::{Connection as _, raw_sql};
 
 use crate::error::Result;
 use crate::options::Options;
-use crate::pgqueue::{Handler, PgQueue, rate_when_new};
+use crate::pgqueue::{PgQueue, SMALL_BATCH, rate_when_new};
 use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::target::Target;
@@ -20,13 +20,13 @@ pub(crate) async fn beside_snapshot(target: &Target, options: &Options) -> Resul
     let mut holder = held.database.target.connect().await?;
     raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut holder).await?;
     eprintln!("consuming {earlier} messages beside the snapshot");
-    held.fill_and_drain(Handler::Batch, earlier).await?;
+    held.fill_and_drain(SMALL_BATCH, earlier).await?;
 
     let rate = async |is_held: bool| {
         if is_held {
-            held.fill_and_drain(Handler::Batch, messages).await
+            held.fill_and_drain(SMALL_BATCH, messages).await
         } else {
-            rate_when_new(target, Handler::Batch, messages).await
+            rate_when_new(target, SMALL_BATCH, messages).await
         }
     };
     let rates = compare_rates(options.rounds, &title, [true, false], rate).await?;

@@ -1,18 +1,20 @@
 //! The rates at which the PostgreSQL broker and pgmq drain a backlog.
 //!
 //! - `pgqueue-one`: 6,000 messages, each with one `INSERT` in its own transaction. 8 lanes, with 16 connections in all.
-//! - `pgqueue-set`: 60,000 messages, with one `INSERT` per batch. 4 lanes with batches of 100, and 12 connections in all.
+//! - `pgqueue-set`: 60,000 messages, with one `INSERT` per batch. 4 lanes with batches of 1,000, and 12 connections in all.
 //!
 //! pgmq may use as many connections, all for workers. Before the rounds, it runs once with each of its settings, which also warms
 //! up the server. The rounds use the fastest.
 
 use crate::error::{Error, Result};
 use crate::options::Options;
-use crate::pgqueue::{BATCH, Handler, rate_when_new};
+use crate::pgqueue::{Handler, rate_when_new};
 use crate::plain::pgmq::{Pgmq, Script, Setting};
 use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::target::Target;
+
+const BATCH: usize = 1000;
 
 /// What distinguishes the two cells.
 struct Comparison {
@@ -41,7 +43,7 @@ pub(crate) async fn one(target: &Target, options: &Options) -> Result<Row> {
 pub(crate) async fn set(target: &Target, options: &Options) -> Result<Row> {
     let comparison = Comparison {
         title: format!("batch handler with batches of {BATCH} ÷ pgmq's best setting"),
-        handler: Handler::Batch,
+        handler: Handler::Batch(BATCH),
         messages: options.messages.saturating_mul(10),
         reads: [100, 500, 2_000],
         required: 1.0,
@@ -67,7 +69,7 @@ impl Comparison {
     }
 
     async fn best_setting(&self, target: &Target, script: &Script) -> Result<Setting> {
-        let is_batched = matches!(self.handler, Handler::Batch);
+        let is_batched = matches!(self.handler, Handler::Batch(_));
         let mut trials = Vec::new();
         // Fewer workers can be faster, because they contend less for the head of the queue.
         for connections in [self.handler.lanes(), self.handler.connections()] {

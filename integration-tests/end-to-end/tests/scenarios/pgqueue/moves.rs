@@ -1,5 +1,7 @@
 //! A rolling deploy to another broker, under load, with a backlog, a retry and a dead letter that blocks its key.
 
+use std::sync::Arc;
+
 use aftercommit::ServiceError;
 use aftercommit_core::{ConsumerName, chain};
 use aftercommit_end_to_end::products::Product;
@@ -37,10 +39,12 @@ async fn move_to(new: &str) {
         matches!(error, ServiceError::Deployment(_)) && chain(&error).contains("previous_broker"),
         "{error:?}"
     );
-    if !new.starts_with("postgres") {
-        let relay = Relay::new(shop.store.outbox()).start(aftercommit::connect(new).await.unwrap()).await;
-        assert!(matches!(relay, Err(RelayError::OtherBroker(_))), "{relay:?}");
-    }
+    let relay = Relay::new(shop.store.outbox());
+    let new_broker = aftercommit::connect(new).await.unwrap();
+    let unaware = relay.clone().start(Arc::clone(&new_broker)).await;
+    assert!(matches!(unaware, Err(RelayError::Config(_))), "{unaware:?}");
+    let early = relay.previous_broker(aftercommit::connect(&old).await.unwrap()).start(new_broker).await;
+    assert!(matches!(early, Err(RelayError::OtherBroker(_))), "{early:?}");
 
     let moving = async || {
         let instance = Instance::spawn(shop.service(new).await.previous_broker(&old));
@@ -120,6 +124,12 @@ async fn old_broker_stays_open_while_the_new_source_is_missing() {
     let moving = Instance::spawn(shop.service(&new).await.previous_broker(&old).declare(false));
     logs::wait_for(&["could not start on the new broker", &shop.topic]).await;
     moving.stop().await;
+    // No relay runs, but a separate one on the new broker would overtake those of the rollback.
+    let relay = Relay::new(shop.store.outbox());
+    let new = aftercommit::connect(&new).await.unwrap();
+    assert!(matches!(relay.clone().start(Arc::clone(&new)).await, Err(RelayError::Config(_))));
+    let early = relay.previous_broker(aftercommit::connect(&old).await.unwrap()).start(new).await;
+    assert!(matches!(early, Err(RelayError::OtherBroker(_))), "{early:?}");
 
     let rolled_back = Instance::start(shop.service(&old).await).await;
     shop.expect_each_event_once_in_order().await;

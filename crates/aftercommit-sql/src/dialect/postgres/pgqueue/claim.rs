@@ -12,6 +12,10 @@ use aftercommit_queue::{Claim, Lease, millis};
 
 use super::client::{array, text};
 
+/// A client that does not read a response beyond its socket's buffer would keep the queue's lock, so larger contents are read after the
+/// claim's commit.
+const MAX_INLINE_BYTES: usize = 16 << 10;
+
 /// A table and the start of its WHERE clause.
 pub(super) fn messages_of(queue: &str) -> String {
     let queue = text(queue);
@@ -40,7 +44,7 @@ pub(super) fn advance_head(queue: &str) -> String {
     )
 }
 
-/// Needs the queue's lock. Returns the position of each claimed message.
+/// Needs the queue's lock. Returns the rows of [`contents`], but beyond [`MAX_INLINE_BYTES`] with nulls for the envelope, key and body.
 pub(super) fn claim(queue: &str, claim: &Claim) -> String {
     let messages = messages_of(queue);
     let name = text(queue);
@@ -51,12 +55,16 @@ pub(super) fn claim(queue: &str, claim: &Claim) -> String {
     };
     format!(
         "WITH clock AS MATERIALIZED (SELECT clock_timestamp() AS now), {turn}, \
-         oldest AS (SELECT position, coalesce(octet_length(body), 0) AS size FROM {messages} \
+         oldest AS (SELECT position, coalesce(octet_length(body), 0) AS size, \
+             octet_length(envelope) + coalesce(octet_length(key), 0) AS other FROM {messages} \
              AND visible_at <= (SELECT now FROM clock) AND EXISTS (SELECT FROM turn) ORDER BY position LIMIT {limit}), \
          claimed AS (SELECT position FROM (SELECT position, sum(size) OVER (ORDER BY position) - size AS before FROM oldest) AS sizes \
-             WHERE {has_room}){takeover} \
+             WHERE {has_room}), \
+         inline AS (SELECT sum(size + other) < {MAX_INLINE_BYTES} FROM oldest){takeover} \
          UPDATE aftercommit_queue_messages SET visible_at = {until}, token = '{token}', deliveries = deliveries + 1 \
-         WHERE queue = {name} AND position = ANY (ARRAY(SELECT position FROM claimed)) RETURNING position",
+         WHERE queue = {name} AND position = ANY (ARRAY(SELECT position FROM claimed)) \
+         RETURNING position, deliveries > 1, CASE WHEN (TABLE inline) THEN envelope END, \
+             CASE WHEN (TABLE inline) THEN encode(key, 'hex') END, CASE WHEN (TABLE inline) THEN encode(body, 'hex') END",
         limit = claim.limit,
         until = after(claim.visibility),
         token = hex::encode(claim.token),
@@ -84,13 +92,13 @@ fn takeover(name: &str) -> String {
     )
 }
 
-/// The contents are read after the claim's commit, because a client that does not read a large response would keep the queue's lock.
-pub(super) fn contents(queue: &str, positions: &[(i64,)]) -> String {
+/// Returns each message's position, whether it is a redelivery, its envelope, and its key and body in hexadecimal.
+pub(super) fn contents(queue: &str, positions: impl Iterator<Item = i64>) -> String {
     format!(
         "SELECT position, deliveries > 1, envelope, encode(key, 'hex'), encode(body, 'hex') FROM aftercommit_queue_messages \
-         WHERE queue = {} AND position = ANY ({}) ORDER BY position",
+         WHERE queue = {} AND position = ANY ({})",
         text(queue),
-        array("bigint", positions.iter().map(|(position,)| position)),
+        array("bigint", positions),
     )
 }
 

@@ -3,17 +3,16 @@ WITH destination AS (
 ), broker AS MATERIALIZED (
     SELECT closed_at IS NULL AS is_open, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now FROM aftercommit_queue_broker
 ), route AS (
-    SELECT d.number, q.name, greatest(q.head, broker.now) AS earliest
+    SELECT d.number, q.name, greatest(q.head, broker.now, (
+        SELECT position FROM aftercommit_queue_messages
+        WHERE queue = q.name AND position >= greatest(q.head, broker.now) ORDER BY position DESC LIMIT 1
+    )) AS last
     FROM broker, destination AS d, aftercommit_queue_queues AS q
-    WHERE broker.is_open AND q.name = ANY (ARRAY(
+    WHERE broker.is_open AND q.name = ANY (CASE d.exchange WHEN '' THEN ARRAY[d.routing_key] ELSE ARRAY(
         SELECT queue FROM aftercommit_queue_routes WHERE exchange = d.exchange AND key IN (d.routing_key, '#')
-        UNION ALL SELECT d.routing_key WHERE d.exchange = ''
-    ))
+    ) END)
 ), base AS (
-    SELECT max(coalesce(
-        (SELECT max(position) FROM aftercommit_queue_messages WHERE queue = r.name AND position >= r.earliest), r.earliest
-    )) AS position
-    FROM (SELECT DISTINCT name, earliest FROM route) AS r
+    SELECT max(last) AS position FROM route
 ), stored AS (
     INSERT INTO aftercommit_queue_messages (queue, position, envelope, key, body)
     SELECT route.name, (SELECT position FROM base) + m.number, convert_from(decode(m.envelope, 'hex'), 'UTF8'),
@@ -22,5 +21,5 @@ WITH destination AS (
     JOIN route ON route.number = m.destination
 )
 SELECT d.number, route.name, (SELECT position FROM base), broker.is_open,
-    d.exchange = '' OR EXISTS (SELECT FROM aftercommit_queue_exchanges WHERE name = d.exchange)
+    d.exchange = '' OR (SELECT true FROM aftercommit_queue_exchanges WHERE name = d.exchange) IS NOT NULL
 FROM broker, destination AS d LEFT JOIN route USING (number)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::client::Client;
+use super::client::{Client, Decoded};
 use super::error::unless_unmigrated;
 use super::{PRODUCT, claim, topology};
 use crate::sharing::lock;
@@ -30,6 +30,9 @@ const MAX_ACKS: usize = 2000;
 /// The header that holds the raw text of an envelope that cannot be decoded.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
 
+/// A row of [`claim::contents`].
+type Contents = (i64, bool, Option<String>, Option<String>, Option<String>);
+
 type Ack = (Lease, oneshot::Sender<Result<bool, Arc<StoreError>>>);
 
 pub(super) struct TableQueue {
@@ -43,6 +46,8 @@ pub(super) struct TableQueue {
 struct State {
     /// The last claim reached its limit, so the next needs no read first.
     has_backlog: bool,
+    /// Nor does a claim after a wake-up.
+    wake_ups: watch::Receiver<u64>,
     claimed_since_head: usize,
     /// When the queue was last found, unless a statement has failed since.
     seen_at: Option<Instant>,
@@ -52,7 +57,12 @@ impl TableQueue {
     pub(super) fn new(client: Arc<Client>, name: &str, poll_interval: Duration) -> Self {
         let (acks, requests) = mpsc::unbounded_channel();
         tokio::spawn(acknowledge(Arc::clone(&client), name.to_owned(), requests));
-        let state = State { has_backlog: false, claimed_since_head: MESSAGES_PER_HEAD, seen_at: None };
+        let state = State {
+            has_backlog: false,
+            wake_ups: client.wake_ups.subscribe(name),
+            claimed_since_head: MESSAGES_PER_HEAD,
+            seen_at: None,
+        };
         Self { client, name: name.to_owned(), poll_interval, acks, state: Mutex::new(state) }
     }
 
@@ -64,8 +74,8 @@ impl TableQueue {
         found
     }
 
-    /// Runs statements under the queue's lock, and returns the positions of the rows that they have changed.
-    async fn write(&self, call: &str, sql: &str) -> Result<Vec<(i64,)>, StoreError> {
+    /// Runs statements under the queue's lock.
+    async fn write<T: Decoded>(&self, call: &str, sql: &str) -> Result<Vec<T>, StoreError> {
         self.client
             .write(call, &format!("{}; {sql}", self.client.lock(&format!("queue {}", self.name))))
             .await
@@ -74,28 +84,25 @@ impl TableQueue {
     async fn claim(&self, request: &Claim) -> Result<Vec<Claimed>, StoreError> {
         let advances_head = lock(&self.state).claimed_since_head >= MESSAGES_PER_HEAD;
         let head = if advances_head { claim::advance_head(&self.name) + "; " } else { String::new() };
-        let positions = self.write("claiming messages", &(head + &claim::claim(&self.name, request))).await?;
+        let mut rows: Vec<Contents> =
+            self.write("claiming messages", &(head + &claim::claim(&self.name, request))).await?;
         {
             let mut state = lock(&self.state);
-            state.has_backlog = positions.len() == request.limit;
-            state.claimed_since_head =
-                positions.len() + if advances_head { 0 } else { state.claimed_since_head };
+            state.has_backlog = rows.len() == request.limit;
+            state.claimed_since_head = rows.len() + if advances_head { 0 } else { state.claimed_since_head };
         }
-        if positions.is_empty() {
-            return Ok(Vec::new());
+        if rows.iter().any(|(_, _, envelope, ..)| envelope.is_none()) {
+            let sql = claim::contents(&self.name, rows.iter().map(|(position, ..)| *position));
+            rows = self.client.read("reading the claimed messages", &sql).await?;
         }
-        let rows = self
-            .client
-            .read("reading the claimed messages", &claim::contents(&self.name, &positions))
-            .await?;
+        rows.sort_unstable_by_key(|(position, ..)| *position);
         Ok(rows.into_iter().map(decode).collect())
     }
 }
 
 /// Never fails: of a row that another program has changed, the key and the body are kept.
-fn decode(
-    (position, is_redelivery, envelope, key, body): (i64, bool, String, Option<String>, Option<String>),
-) -> Claimed {
+fn decode((position, is_redelivery, envelope, key, body): Contents) -> Claimed {
+    let envelope = envelope.unwrap_or_default();
     let mut message = message::json::decode(&envelope).unwrap_or_else(|| {
         let mut message = Message::default();
         message.headers.append(UNREADABLE, envelope);
@@ -142,8 +149,12 @@ impl QueueStorage for TableQueue {
     }
 
     async fn poll(&self, claim: Claim) -> Poll {
-        let has_backlog = std::mem::take(&mut lock(&self.state).has_backlog);
-        let has_ready = if has_backlog { Ok(Some(true)) } else { self.has_ready().await };
+        let expects_messages = {
+            let mut state = lock(&self.state);
+            let is_woken = state.wake_ups.borrow_and_update().has_changed();
+            std::mem::take(&mut state.has_backlog) || is_woken
+        };
+        let has_ready = if expects_messages { Ok(Some(true)) } else { self.has_ready().await };
         match has_ready {
             Ok(Some(true)) => {
                 self.claim(&claim).await.map_or_else(|error| Poll::NotClaimed(error.into()), Poll::Claimed)
@@ -169,7 +180,8 @@ impl QueueStorage for TableQueue {
     }
 
     async fn release(&self, leases: Vec<Lease>, after: Option<Duration>) -> Result<bool, BoxError> {
-        let released = self.write("releasing messages", &claim::release(&self.name, &leases, after)).await?;
+        let released: Vec<(i64,)> =
+            self.write("releasing messages", &claim::release(&self.name, &leases, after)).await?;
         self.client.wake_ups.notify([&*self.name]);
         Ok(released.len() == leases.len())
     }

@@ -1,6 +1,7 @@
 //! Wakes the sources of a queue, in this process and in others. A wake-up is only a hint, so the sources also poll.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use sqlx::PgPool;
 use tokio::sync::watch;
@@ -10,6 +11,9 @@ use super::super::notifier::{PgNotifier, Subjects};
 
 /// Queues share these channels by a hash of their names, so a busy queue wakes few idle ones.
 const CHANNELS: usize = Subjects::BITS as usize;
+
+/// Shorter than the relay's, because a woken source does not poll quickly afterwards.
+const BATCH_INTERVAL: Duration = Duration::from_millis(4);
 
 pub(super) struct WakeUps {
     shared: Arc<Shared>,
@@ -25,7 +29,8 @@ struct Shared {
 
 impl WakeUps {
     pub(super) fn new(pool: PgPool, schema: &str) -> Self {
-        let notifier = PgNotifier::new(schema, "aftercommit_queue_messages");
+        let notifier =
+            PgNotifier::new(schema, "aftercommit_queue_messages").with_batch_interval(BATCH_INTERVAL);
         let channels = std::array::from_fn(|_| watch::Sender::new(0));
         Self { shared: Arc::new(Shared { pool, notifier, channels }), listener: OnceLock::new() }
     }
