@@ -168,6 +168,8 @@ impl Deployment {
             std::iter::once(&subscription.source).chain(subscription.bindings.iter().map(|it| &it.from));
         self.consumer == subscription.consumer.as_str()
             && self.broker == handover::BROKER
+            // Another instance's last report of progress may outlast the record of a completed move.
+            && self.stage != Stage::Reported
             && self.broker_identity().differs_from(broker)
             && names.any(|name| !name.is_empty() && self.reads(name))
     }

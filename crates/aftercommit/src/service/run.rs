@@ -104,8 +104,8 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
     async fn run(&self, served: &CancellationToken) -> [Result<(), ServiceError>; 3] {
         let (stop, consumed, mut started) = (&self.handle.stop, CancellationToken::new(), Started::default());
         let start = match self.start_unless_stopped(&mut started).await {
-            // A step returns a retryable error at a shutdown, and otherwise only if a consumer has failed on the previous broker.
-            Some(Err(error)) if !error.is_retryable() || !stop.is_cancelled() => {
+            // A step returns a retryable error only at a shutdown. A consumer on the previous broker may fail with any.
+            Some(Err(error)) if !error.is_retryable() || matches!(error, ServiceError::Consumer(_)) => {
                 stop.cancel();
                 Err(error)
             }
