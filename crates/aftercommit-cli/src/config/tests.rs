@@ -90,7 +90,11 @@ fn byte_order_mark_and_crlf_change_nothing() {
 #[test]
 fn error_names_file_line_and_key() {
     for (old, new, expected) in [
-        ("source =", "sorce =", "stock.toml:2: sorce: unknown key; expected one of consumer, broker, source"),
+        (
+            "source =",
+            "sorce =",
+            "stock.toml:2: sorce: unknown key; expected one of consumer, broker, previous_broker, source",
+        ),
         ("source = \"orders\"", "", "stock.toml:1: missing key `source`"),
         ("\"orders\"", "orders", "stock.toml:2: source: invalid TOML"),
         ("\"orders\"", "7", "stock.toml:2: source: expected a string in quotes, found integer"),
