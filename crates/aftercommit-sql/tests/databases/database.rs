@@ -68,7 +68,10 @@ impl<S: SqlStore> Store for S {
     const REFUSES_ROLLBACK: bool = S::USES_XA;
 
     async fn edit(&self, edit: Edit) {
-        self.execute(&crate::edits::sql::<S>(edit)).await;
+        // PostgreSQL would run them in one transaction, which can deadlock with a consumer that locks the tables in another order.
+        for statement in crate::edits::sql::<S>(edit).split("; ") {
+            self.execute(statement).await;
+        }
     }
 
     async fn break_failure_table(&self, is_broken: bool) -> bool {
