@@ -185,11 +185,10 @@ impl Job<'_> {
         let Some((broker, broker_move)) = service.retry(stop, async || self.connect().await).await? else {
             return Ok(exit::OK);
         };
-        if let Some(change) = &broker_move {
-            self.leave_previous_broker(change, &effects).await?;
-            if stop.is_cancelled() {
-                return Ok(exit::OK);
-            }
+        if let Some(change) = &broker_move
+            && !self.leave_previous_broker(change, &effects).await?
+        {
+            return Ok(exit::OK);
         }
         let previous = broker_move.as_ref().map(BrokerMove::previous);
         let Some(started) =

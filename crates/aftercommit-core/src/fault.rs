@@ -80,3 +80,12 @@ impl StoreError {
         matches!(self.fault, Fault::Conflict | Fault::Unavailable | Fault::Unknown)
     }
 }
+
+/// For optional tables: one that is missing or not accessible counts as empty.
+#[doc(hidden)]
+pub fn unless_inaccessible<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
+    match result {
+        Err(error) if error.fault() == Fault::Schema => Ok(T::default()),
+        result => result,
+    }
+}

@@ -75,6 +75,8 @@ pub struct Subscription {
     pub is_confirmed_new: bool,
     /// Whether [`Broker::declare`](crate::Broker::declare) may create the tables of a broker in PostgreSQL. Default: `true`.
     pub migrates_broker: bool,
+    /// Whether its consumer is leaving this source for another broker, and so records no deployment on it. The move sets it.
+    pub is_draining: bool,
     /// Set by a rename.
     new_name: Option<ConsumerName>,
     /// Whether [`topic`](Self::topic) has named the queue after the consumer.
@@ -108,6 +110,7 @@ impl Subscription {
             starts_at_new_messages: false,
             is_confirmed_new: false,
             migrates_broker: true,
+            is_draining: false,
             new_name: None,
             is_topic: false,
             has_topic_prefix: false,

@@ -10,6 +10,7 @@ mod changes;
 mod declare;
 pub(crate) mod rebuild;
 mod record;
+mod replacement;
 pub(crate) mod start;
 mod store;
 

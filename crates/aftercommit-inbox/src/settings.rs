@@ -35,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) id_function: Option<String>,
     /// Another consumer name under which an inbox record makes a message a duplicate.
     pub(crate) second_inbox: Option<ConsumerName>,
+    /// The name under which sequences are stored, if the source has replaced a queue on another broker.
+    pub(crate) original_source: Option<String>,
     /// Whether it warns if a handler without routes gets several event types. `None` leaves that to a service.
     pub(crate) checks_types: Option<bool>,
     /// Set at startup, if it does.
@@ -77,6 +79,7 @@ impl Default for Settings {
             former_ids: None,
             id_function: None,
             second_inbox: None,
+            original_source: None,
             checks_types: None,
             mixed_types: None,
             rebuild_obstacle: None,

@@ -12,6 +12,6 @@ mod storage;
 pub mod topology;
 
 pub use publisher::{Envelope, MessageWriter, QueuePublisher, Routed};
-pub use settings::{Settings, between};
+pub use settings::Settings;
 pub use source::{Mode, QueueSource};
 pub use storage::{Claim, Claimed, Lease, Poll, QueueStorage, Token, millis};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{millis, most, number};
+use aftercommit_core::settings::{between, millis, most, number};
 
 /// Validated settings.
 ///
@@ -54,8 +54,11 @@ impl Settings {
 
     /// From 100 ms to 1 day.
     pub fn set_visibility(&mut self, visibility: Duration) -> Result<(), ConfigError> {
-        const WHAT: &str = "the visibility timeout in milliseconds";
-        self.visibility = between(visibility, WHAT, 100, 24 * 3600 * 1000)?;
+        let what = "the visibility timeout in milliseconds";
+        if let Ok(found @ 1..100) = usize::try_from(visibility.as_millis()) {
+            return Err(ConfigError::TooSmall { what, found, least: 100, because: "lease renewal" });
+        }
+        self.visibility = between(visibility, what, 1, 24 * 3600 * 1000)?;
         Ok(())
     }
 
@@ -75,26 +78,5 @@ impl Settings {
     pub fn set_max_message_size(&mut self, bytes: usize) -> Result<(), ConfigError> {
         self.max_message_size = most(bytes, "the maximum message size in bytes", 512 << 20)?;
         Ok(())
-    }
-}
-
-/// Returns the duration if its milliseconds are within these limits.
-///
-/// # Errors
-/// [`ConfigError`] otherwise.
-pub fn between(
-    duration: Duration,
-    what: &'static str,
-    least: usize,
-    most: usize,
-) -> Result<Duration, ConfigError> {
-    match usize::try_from(duration.as_millis()).unwrap_or(usize::MAX) {
-        0 => Err(ConfigError::Zero { what }),
-        found if found < least => {
-            let because = "lease renewal";
-            Err(ConfigError::TooSmall { what, found, least, because })
-        }
-        found if found > most => Err(ConfigError::TooLarge { what, found, most }),
-        _ => Ok(duration),
     }
 }

@@ -110,11 +110,11 @@ impl QueueSource {
         };
         self.fetching = None;
         // The task fails only when the runtime shuts down.
-        let fetched = fetched.unwrap_or(Fetched::Nothing);
+        let fetched = fetched.unwrap_or(Fetched::Claimed(Vec::new()));
         self.health.observe(&fetched);
         self.ready.extend(match fetched {
-            Fetched::Some(held) => held,
-            Fetched::Nothing => return Some(self.storage.poll_interval()),
+            Fetched::Claimed(held) if held.is_empty() => return Some(self.storage.poll_interval()),
+            Fetched::Claimed(held) => held,
             Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => {
                 return Some(MAX_ERROR_BACKOFF);
             }

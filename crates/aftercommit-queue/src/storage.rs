@@ -52,9 +52,9 @@ pub struct Claimed {
 
 /// The result of [`QueueStorage::poll`].
 #[derive(Debug)]
-pub enum Poll {
+pub enum Poll<T = Claimed> {
     /// The leased messages in the order of their positions. There are none if no message is ready, or the source must wait for a lease.
-    Claimed(Vec<Claimed>),
+    Claimed(Vec<T>),
     /// The queue does not exist.
     Missing,
     /// A read failed.

@@ -10,12 +10,12 @@ use super::{Job, failed};
 use crate::output;
 
 impl Job<'_> {
-    /// Returns early after a signal.
+    /// Returns `false` after a signal.
     pub(super) async fn leave_previous_broker(
         &self,
         change: &BrokerMove,
         effects: &Arc<Effects>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<bool, CommandError> {
         let Self { config, service, stop, .. } = *self;
         if let Some((_, queue)) = change
             .queues()
@@ -27,29 +27,24 @@ impl Job<'_> {
             )));
         }
         let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
+        let mut consumers = None;
         if !queues.is_empty() {
             let start = async || {
                 let start = self.routed(queues.clone(), effects, None).await?;
                 start(Arc::clone(change.previous()), None).await.map_err(failed)
             };
-            let Some(running) = service.retry(stop, start).await? else { return Ok(()) };
+            let Some(running) = service.retry(stop, start).await? else { return Ok(false) };
             output::err(format!("consuming from {} until it is drained", change.previous().identity()));
-            change.report_to(&running.health());
-            service.set_moving(true);
-            running
-                .until(async { stop.run_until_cancelled(change.drained()).await.unwrap_or_default() })
-                .await
-                .map_err(failed)?;
+            consumers = Some(running);
         }
         service.set_moving(true);
-        let finished = stop.run_until_cancelled(change.finish()).await;
+        let has_left = change.run(consumers, stop.cancelled(), || ()).await.map_err(failed)?;
         service.set_moving(false);
-        finished.unwrap_or(Ok(())).map_err(failed)?;
-        if !stop.is_cancelled() {
+        if has_left {
             output::err(
                 "this process has left the previous broker; once all instances have, remove it from their settings",
             );
         }
-        Ok(())
+        Ok(has_left)
     }
 }

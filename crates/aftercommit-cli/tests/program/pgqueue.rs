@@ -76,6 +76,13 @@ fn consumer_moves_to_another_broker_behind_its_backlog_and_dead_letter() {
     configure(&home, &url, new);
     publish(&home, &["a3", "b3"]);
     assert_prints(&run(&home, "consume").expect(2), &["c has read orders on pgqueue", "set previous_broker"]);
+    query(&url, "CREATE TABLE copy (id integer PRIMARY KEY)");
+    let mirror = format!(
+        "consumer = 'c'\nsource = 'orders'\nmirror = 'copy'\nfailures = 'database'\nbroker = 'sqlqueue:queue.db'\n\
+         database = '{url}'\nprevious_broker = '{url}'"
+    );
+    fs::write(home.path("c.toml"), mirror).unwrap();
+    assert_prints(&run(&home, "consume").expect(2), &["the mirror of orders cannot move"]);
     configure(&home, &url, &format!("{new}\nprevious_broker = '{url}'"));
     // The earlier commands may have exited before their rows were deleted.
     query(&url, "DELETE FROM aftercommit_queue_publishers");

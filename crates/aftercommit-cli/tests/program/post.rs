@@ -194,6 +194,15 @@ fn check_and_try_send_nothing_unless_asked() {
 }
 
 #[test]
+fn sample_shows_no_made_up_id_for_a_position() {
+    let application = Application::new();
+    let job = Job::new(None, SCHEMA, &format!("id = 'position'\n[on.order]\npost = '{}'", application.url()));
+    fs::write(job.home.path("samples"), "{}\n").unwrap();
+    let tried = run(&job, "consume --try samples --type order").expect(0);
+    assert_prints(&tried, &["webhook-id: c:ID-FROM-THE-BROKER\n"]);
+}
+
+#[test]
 fn role_that_cannot_pause_is_refused() {
     let database = crate::database::Database::new();
     let application = Application::new();

@@ -170,6 +170,7 @@ async fn start(
         let (mut worker, maintenance) =
             prepare(Arc::clone(&shared), subscription.clone(), &instance, sizes, shares_inbox).await?;
         worker.settings.second_inbox = startup.second_inbox(subscription);
+        worker.settings.original_source = startup.original_source(subscription, &*shared.broker);
         let details = Details {
             routes: routes.as_deref(),
             settings: &worker.settings,

@@ -151,8 +151,8 @@ impl Worker {
             let sessions = shared.sessions.for_lane();
             let connection = Connection::new(Arc::clone(&context), store, sessions, busy);
             let lane = Lane::new(index, Arc::clone(&context), Arc::clone(mode), connection);
-            let source =
-                CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
+            let source_name = settings.original_source.as_ref().unwrap_or(&subscription.source);
+            let source = CurrentSource { name: source_name.as_str().into(), shares_inbox: self.shares_inbox };
             let task = SOURCE.scope(source, Box::pin(lane.run()));
             environment::spawn_tracked(&lanes, lane_failure.watch(task));
         }

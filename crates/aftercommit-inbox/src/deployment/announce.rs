@@ -6,6 +6,7 @@ use aftercommit_core::{
     Broker, BrokerIdentity, ConfigError, ConsumerName, Fault, History, StoreError, Subscription, chain, inert,
 };
 
+use super::replacement::predecessors;
 use super::{Deployment, DeploymentStore};
 use crate::error::ConsumerError;
 use crate::store::InboxStore;
@@ -44,7 +45,7 @@ pub async fn announce<S: InboxStore>(
 
 /// The records after an announcement.
 pub(crate) struct Announcement {
-    /// They include one for each of the subscriptions.
+    /// They include one for each of the subscriptions that is not draining.
     pub(super) records: Vec<Deployment>,
     /// What the broker has reported meanwhile, by the subscriptions' indexes.
     pub(super) histories: Vec<Option<History>>,
@@ -96,14 +97,19 @@ impl Announcement {
         let mut histories = vec![None; subscriptions.len()];
         let mut has_added = false;
         for (subscription, history) in subscriptions.iter().zip(&mut histories) {
-            if known.iter().any(|record| record.is_of(subscription, broker.product())) {
+            if subscription.is_draining
+                || known.iter().any(|record| record.is_of(subscription, broker.product()))
+            {
                 continue;
             }
             let mut record = Deployment::announced(subscription, broker.product());
-            // A move deletes the records of these queues, but a rebuild must still know that the consumer has read them.
             let identity = broker.identity();
-            let replaced = known.iter().filter(|it| it.has_run() && it.precedes(subscription, &identity));
-            record.consumer_sources.extend(replaced.map(Deployment::describe_source));
+            // A move deletes the records of these queues, but rebuilds and sequences depend on them.
+            for queue in predecessors(&known, subscription, &identity) {
+                record.consumer_sources.extend(queue.has_run().then(|| queue.describe_source()));
+                record.original_source =
+                    Some(queue.original_source.as_ref().unwrap_or(&queue.source).clone());
+            }
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
             let has_run = has_record
                 || match has_inbox(store, &subscription.consumer).await {

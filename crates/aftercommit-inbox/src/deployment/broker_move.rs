@@ -3,21 +3,23 @@
 //! The record of a consumer on its old queue keeps it from starting on the new broker. A move deletes that record last, so an
 //! interrupted one is repeated.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, ConfigError, Fault, Progress, Severity, Signal, SourceState, StoreError,
-    Subscription, chain, inert,
+    Broker, BrokerError, ConfigError, Progress, Severity, Signal, SourceState, StoreError, Subscription,
+    chain, inert, unless_inaccessible,
 };
 use tokio::time::{Instant, sleep};
 
 use super::Deployment;
+use super::replacement::replaced_queues;
+use crate::Running;
 use crate::control::{ConsumerControl, InstanceState};
 use crate::error::ConsumerError;
 use crate::failures::Scope;
 use crate::failures::admin::FailureAdmin;
-use crate::health::Health;
 use crate::retention::ProgressStore;
 use crate::store::InboxStore;
 
@@ -39,16 +41,19 @@ const USUAL_DEPLOY: Duration = Duration::from_secs(45);
 /// # use aftercommit_inbox::{Consumer, ConsumerError, InboxStore, deployment::BrokerMove};
 /// # async fn example<S: InboxStore>(store: S, consumer: Consumer<S>, old: Arc<dyn Broker>, new: Arc<dyn Broker>, orders: Subscription)
 /// # -> Result<(), ConsumerError> {
-/// let subscriptions = [orders.clone()];
-/// if let Some(change) = BrokerMove::plan(&store, &new, Some(Arc::clone(&old)), &subscriptions).await? {
+/// use aftercommit_inbox::shutdown_signal;
+///
+/// if let Some(change) = BrokerMove::plan(&store, &new, Some(Arc::clone(&old)), &[orders.clone()]).await? {
 ///     new.declare(&orders).await?;
-///     let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
-///     if !queues.is_empty() {
-///         consumer.clone().run_all(old, queues, change.drained()).await?;
+///     let draining = match change.queues().next() {
+///         Some((_, queue)) => Some(consumer.clone().start(old, queue.clone()).await?),
+///         None => None,
+///     };
+///     if !change.run(draining, shutdown_signal(), || ()).await? {
+///         return Ok(());
 ///     }
-///     change.finish().await?;
 /// }
-/// consumer.run(new, orders, aftercommit_inbox::shutdown_signal()).await
+/// consumer.run(new, orders, shutdown_signal()).await
 /// # }
 /// ```
 #[non_exhaustive]
@@ -69,7 +74,6 @@ struct Queue {
     /// The index of its successor among the process's subscriptions.
     index: usize,
     old: Subscription,
-    new: Subscription,
     /// An operator may have deleted it.
     exists: bool,
 }
@@ -95,28 +99,31 @@ impl BrokerMove {
                 "only a broker in PostgreSQL can be closed and drained, not {}; remove it",
                 previous.product()
             );
-            return Err(invalid(reason).into());
+            return Err(ConfigError::Invalid { what: "the previous broker", reason }.into());
         }
         let control = store.consumer_control();
         let identity = broker.identity();
-        let Some(previous) = previous.filter(|it| it.identity().differs_from(&identity)) else {
-            // The consumer's start warns if the records can never be read.
-            let records = match records(control.as_deref(), subscriptions).await {
-                Err(error) if error.is_retryable() => return Err(error.into()),
-                records => records.unwrap_or_default(),
-            };
-            return Ok(refuse_undrained(&records, &**broker, subscriptions).map(|()| None)?);
+        let previous = previous.filter(|it| it.identity().differs_from(&identity));
+        let records = match control.as_ref().and_then(|control| control.deployments()) {
+            // A process without consumers needs no access to the records.
+            Some(deployments) if !subscriptions.is_empty() => deployments.all().await,
+            _ => Ok(Vec::new()),
+        };
+        let Some(previous) = previous else {
+            // The consumer's start warns if the records are not accessible.
+            replaced_queues(&unless_inaccessible(records)?, subscriptions, &identity, None)?;
+            return Ok(None);
         };
         let mut queues = Vec::new();
-        for record in records(control.as_deref(), subscriptions).await? {
-            let Some((index, new)) = successor(&record, &**broker, &*previous, subscriptions)? else {
-                continue;
-            };
-            let mut old = new.clone();
+        for (index, record) in
+            replaced_queues(&records?, subscriptions, &identity, Some(&previous.identity()))?
+        {
+            let mut old = subscriptions[index].clone();
             old.source.clone_from(&record.source);
             old.bindings = record.known_bindings();
+            old.is_draining = true;
             let exists = previous.source_state(&old).await? != SourceState::Missing;
-            queues.push(Queue { record, index, old, new: new.clone(), exists });
+            queues.push(Queue { record: record.clone(), index, old, exists });
         }
         Ok(Some(Self {
             broker: Arc::clone(broker),
@@ -130,15 +137,10 @@ impl BrokerMove {
         }))
     }
 
-    /// Returns the subscriptions to run on the previous broker until it is [`drained`](Self::drained). Each has the index of its
+    /// Returns the subscriptions to run on the previous broker during [`run`](Self::run). Each has the index of its
     /// successor in [`plan`](Self::plan), whose handler it needs.
     pub fn queues(&self) -> impl Iterator<Item = (usize, &Subscription)> {
         self.queues.iter().filter(|queue| queue.exists).map(|queue| (queue.index, &queue.old))
-    }
-
-    /// Makes the status of these consumers on the previous broker show why the move is stuck. It does not affect their readiness.
-    pub fn report_to(&self, health: &Health) {
-        self.queues.iter().for_each(|queue| health.report_signal(&queue.old.source, &self.signal));
     }
 
     /// Returns the previous broker.
@@ -147,12 +149,51 @@ impl BrokerMove {
         &self.previous
     }
 
-    /// Waits until the previous broker is closed to publishers and these queues are empty, and logs what it waits for. It lets the
-    /// broker close only after the new sources have passed their checks, because other processes then begin to publish to them.
+    /// Runs the `consumers` of the [`queues`](Self::queues) until the previous broker is closed and those are empty, calls `on_stop`,
+    /// and shuts them down. It then moves their stored failures to the new sources. It logs what it waits for.
+    ///
+    /// Returns whether the consumers may start on the new broker. They may not if `shutdown` was ready first.
+    ///
+    /// # Errors
+    /// [`ConsumerError`] if a consumer fails, or the database refuses a statement. It waits for an unavailable server.
     ///
     /// # Cancel safety
-    /// If cancelled, the broker may have been closed.
-    pub async fn drained(&self) {
+    /// Dropping the future begins a graceful shutdown in the background. Another move takes the remaining steps.
+    pub async fn run(
+        &self,
+        consumers: Option<Running>,
+        shutdown: impl Future<Output = ()> + Send,
+        on_stop: impl FnOnce() + Send,
+    ) -> Result<bool, ConsumerError> {
+        let mut shutdown = pin!(shutdown);
+        let mut is_drained = false;
+        let until = async {
+            tokio::select! {
+                biased;
+                () = &mut shutdown => {}
+                () = self.drained() => is_drained = true,
+            }
+            on_stop();
+        };
+        if let Some(consumers) = consumers {
+            self.queues()
+                .for_each(|(_, queue)| consumers.health().report_signal(&queue.source, &self.signal));
+            consumers.until(until).await?;
+        } else {
+            until.await;
+        }
+        if !is_drained {
+            return Ok(false);
+        }
+        tokio::select! {
+            biased;
+            () = shutdown => Ok(false),
+            finished = self.finish() => Ok(finished.map(|()| true)?),
+        }
+    }
+
+    /// The broker may close only after the new sources have passed their checks, because other processes then publish to them.
+    async fn drained(&self) {
         let mut log = WaitLog::default();
         let or_error = |found: Result<_, BrokerError>| found.unwrap_or_else(|error| Some(chain(&error)));
         while let Some(reason) = or_error(self.find_refusal().await) {
@@ -210,16 +251,7 @@ impl BrokerMove {
         Ok(None)
     }
 
-    /// Waits until the queues are [`drained`](Self::drained) and no instance reads them, moves their stored failures to the new sources,
-    /// and lets the consumers start on the new broker. Stop this process's consumers on the previous broker first.
-    ///
-    /// # Errors
-    /// [`ConsumerError::Store`] if the database refuses a statement. It waits for an unavailable server.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: another call moves the remaining failures.
-    pub async fn finish(&self) -> Result<(), ConsumerError> {
-        self.drained().await;
+    async fn finish(&self) -> Result<(), StoreError> {
         let mut log = WaitLog::default();
         for queue in &self.queues {
             loop {
@@ -227,7 +259,7 @@ impl BrokerMove {
                     Ok(None) => break,
                     Ok(Some(reason)) => log.wait(reason).await,
                     Err(error) if error.is_retryable() => log.wait(chain(&error)).await,
-                    Err(error) => return Err(error.into()),
+                    Err(error) => return Err(error),
                 }
             }
         }
@@ -239,7 +271,8 @@ impl BrokerMove {
     }
 
     /// Returns what it must wait for.
-    async fn retire(&self, Queue { record, old, new, .. }: &Queue) -> Result<Option<String>, StoreError> {
+    async fn retire(&self, Queue { record, index, old, .. }: &Queue) -> Result<Option<String>, StoreError> {
+        let new = &self.subscriptions[*index];
         let Some(control) = &self.control else { return Ok(None) };
         // Stored failures belong to a source's name, so under the same name they are in place already.
         if old.source != new.source {
@@ -258,13 +291,14 @@ impl BrokerMove {
         if let Some(progress) = &self.progress {
             unless_inaccessible(progress.forget(&old.consumer, &record.broker, &old.source).await)?;
         }
-        // Between two brokers in PostgreSQL, another instance may have replaced the record with that of its new source.
         let Some(deployments) = control.deployments() else { return Ok(None) };
-        let previous = self.previous.identity();
-        let is_old =
-            |it: &Deployment| it.is_of(old, &record.broker) && !it.broker_identity().differs_from(&previous);
-        if deployments.all().await?.iter().any(is_old) {
+        let identity = self.broker.identity();
+        let is_on_previous = |it: &Deployment| it.is_of(new, &identity.kind) && it.precedes(new, &identity);
+        if !record.is_of(new, &identity.kind) {
             deployments.forget(record).await?;
+        } else if deployments.all().await?.iter().any(is_on_previous) {
+            // The same queue in another database has the same record, which another instance may have updated.
+            deployments.replace(&Deployment { broker_names: identity.names, ..record.clone() }).await?;
         }
         Ok(None)
     }
@@ -307,79 +341,4 @@ impl WaitLog {
         }
         sleep(INTERVAL).await;
     }
-}
-
-/// A process without consumers needs no access to the records.
-async fn records(
-    control: Option<&dyn ConsumerControl>,
-    subscriptions: &[Subscription],
-) -> Result<Vec<Deployment>, StoreError> {
-    match control.and_then(ConsumerControl::deployments) {
-        Some(store) if !subscriptions.is_empty() => store.all().await,
-        _ => Ok(Vec::new()),
-    }
-}
-
-/// These tables are optional.
-fn unless_inaccessible<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
-    match result {
-        Err(error) if error.fault() == Fault::Schema => Ok(T::default()),
-        result => result,
-    }
-}
-
-/// Returns the subscription that replaces a recorded queue, and its index.
-fn successor<'a>(
-    record: &Deployment,
-    broker: &dyn Broker,
-    previous: &dyn Broker,
-    subscriptions: &'a [Subscription],
-) -> Result<Option<(usize, &'a Subscription)>, ConfigError> {
-    let identity = broker.identity();
-    let mut successors = subscriptions.iter().enumerate().filter(|(_, it)| record.precedes(it, &identity));
-    let Some((index, new)) = successors.next() else { return Ok(None) };
-    let queue =
-        format!("{} has read {} on {}", new.name(), inert(&record.source), inert(record.broker_identity()));
-    if record.broker_identity().differs_from(&previous.identity()) {
-        return Err(invalid(format!("{queue}, not on {}; correct its URL", previous.identity())));
-    }
-    if let Some((_, other)) = successors.next() {
-        return Err(invalid(format!(
-            "{queue}, whose stored failures cannot be divided between {} and {}; give each topic its own queue before the move",
-            new.source, other.source
-        )));
-    }
-    if new.has_failures_at_broker() {
-        return Err(invalid(format!(
-            "{queue}, with failures in the database; keep them there with Subscription::failures_in_database, or with \
-             failures = \"database\" in a config file"
-        )));
-    }
-    Ok(Some((index, new)))
-}
-
-/// Refuses subscriptions whose messages could overtake those in their consumer's queue on another broker.
-pub(super) fn refuse_undrained(
-    records: &[Deployment],
-    broker: &dyn Broker,
-    subscriptions: &[Subscription],
-) -> Result<(), ConfigError> {
-    let identity = broker.identity();
-    let Some(record) =
-        records.iter().find(|record| subscriptions.iter().any(|it| record.precedes(it, &identity)))
-    else {
-        return Ok(());
-    };
-    let reason = format!(
-        "{} has read {} on {}, which may still have messages that must precede those on {identity}; pass that broker's URL to \
-         Service::previous_broker, or set previous_broker in the config file. To abandon that queue, run `aftercommit inbox forget`",
-        inert(&record.consumer),
-        inert(&record.source),
-        inert(record.broker_identity()),
-    );
-    Err(ConfigError::Invalid { what: "the change of broker", reason })
-}
-
-const fn invalid(reason: String) -> ConfigError {
-    ConfigError::Invalid { what: "the previous broker", reason }
 }

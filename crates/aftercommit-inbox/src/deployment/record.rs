@@ -54,6 +54,8 @@ pub struct Deployment {
     /// Why it must not be rebuilt.
     pub rebuild_obstacle: Option<String>,
     pub(super) broker_names: Vec<String>,
+    /// The name of the first queue that its source has replaced in a move. Sequences stay under that name.
+    pub(super) original_source: Option<String>,
     /// The last known [identity](aftercommit_core::SourceState::Identified) of its source.
     pub(crate) source_id: Option<String>,
     /// Exchanges and keys.
@@ -162,15 +164,20 @@ impl Deployment {
             && self.source == subscription.source
     }
 
-    /// Whether it is a queue on another broker that must be [drained](super::BrokerMove) before this subscription handles a message.
-    pub(super) fn precedes(&self, subscription: &Subscription, broker: &BrokerIdentity) -> bool {
-        let mut names =
-            std::iter::once(&subscription.source).chain(subscription.bindings.iter().map(|it| &it.from));
+    /// Whether it is a queue of this subscription's consumer, on a broker in PostgreSQL other than this one.
+    pub(super) fn is_queue_elsewhere(&self, subscription: &Subscription, broker: &BrokerIdentity) -> bool {
         self.consumer == subscription.consumer.as_str()
             && self.broker == handover::BROKER
             // Another instance's last report of progress may outlast the record of a completed move.
             && self.stage != Stage::Reported
             && self.broker_identity().differs_from(broker)
+    }
+
+    /// Whether it must be [drained](super::BrokerMove) before this subscription handles a message.
+    pub(super) fn precedes(&self, subscription: &Subscription, broker: &BrokerIdentity) -> bool {
+        let mut names =
+            std::iter::once(&subscription.source).chain(subscription.bindings.iter().map(|it| &it.from));
+        self.is_queue_elsewhere(subscription, broker)
             && names.any(|name| !name.is_empty() && self.reads(name))
     }
 

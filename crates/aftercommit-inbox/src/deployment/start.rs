@@ -9,7 +9,7 @@ use aftercommit_core::{
 };
 
 use super::announce::{Announced, Announcement, warn_of_missing_record};
-use super::broker_move::refuse_undrained;
+use super::replacement::replaced_queues;
 use super::{Deployment, DeploymentStore, Queues, Stage, changes};
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
@@ -49,7 +49,7 @@ impl Startup {
             }
         };
         if let Some(Announcement { records, .. }) = &announcement {
-            refuse_undrained(records, broker, subscriptions)?;
+            replaced_queues(records, subscriptions, &broker.identity(), None)?;
         }
         Ok(Self { control: consumer.store.consumer_control(), announcement, changed: Vec::new() })
     }
@@ -73,6 +73,12 @@ impl Startup {
         ConsumerName::new(name).ok()
     }
 
+    /// Returns the name of the first queue that the subscription's source has replaced.
+    pub(crate) fn original_source(&self, subscription: &Subscription, broker: &dyn Broker) -> Option<String> {
+        let records = &self.announcement.as_ref()?.records;
+        records.iter().find(|it| it.is_of(subscription, broker.product()))?.original_source.clone()
+    }
+
     /// Logs what has changed, and gives a new consumer its start position. `index` is the subscription's in [`begin`](Self::begin).
     pub(crate) async fn compare(
         &mut self,
@@ -84,9 +90,9 @@ impl Startup {
         let Some(store) = self.control.as_ref().and_then(|control| control.deployments()) else {
             return Ok(());
         };
-        let Some(before) = records.iter().find(|record| record.is_of(subscription, broker.product())) else {
-            return Ok(());
-        };
+        let before = records.iter().find(|record| record.is_of(subscription, broker.product()));
+        // A late instance must not restore the record that another has retired.
+        let Some(before) = before.filter(|_| !subscription.is_draining) else { return Ok(()) };
         let former_ids = details.settings.former_ids.as_ref().map(describe_ids);
         let mut now = started(before, broker, subscription, details);
         let same_inbox = records.iter().filter(|record| record.consumer == now.consumer && record.has_run());
@@ -150,6 +156,7 @@ fn started(
         first_messages: before.first_messages.clone(),
         earlier_ids: before.earlier_ids.clone(),
         source_id: before.source_id.clone(),
+        original_source: before.original_source.clone(),
         consumer_sources: before.consumer_sources.clone(),
         retention: details.retention,
         rebuild_obstacle: details.rebuild_obstacle,

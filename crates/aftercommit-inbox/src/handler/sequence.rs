@@ -117,7 +117,8 @@ impl<Q, H> Sequenced<Q, H> {
     /// Numbers aggregates separately in each namespace, which a function derives from the source's name and the message.
     ///
     /// An aggregate is stored as `namespace/id`, or as its plain id for `None`. So return `None` for the aggregates that a consumer
-    /// already has: under a new name they would start again at 1.
+    /// already has: under a new name they would start again at 1. After a [move](crate::deployment::BrokerMove), the function still gets
+    /// the old queue's name.
     #[must_use]
     pub fn namespace(mut self, namespace: fn(&str, &Message) -> Option<String>) -> Self {
         self.namespace = namespace;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::facts::Loss;
 use aftercommit_core::source::LossRecorder as _;
-use aftercommit_core::{Fault, SourceState, StoreError, chain, inert};
+use aftercommit_core::{SourceState, StoreError, chain, inert, unless_inaccessible};
 use tokio::time::{Instant, timeout};
 
 use super::{Maintenance, pause};
@@ -129,6 +129,7 @@ impl SourceWatch<'_> {
         let Some(store) = records.as_deref().and_then(|control| control.deployments()) else {
             return Ok(None);
         };
+        // Without the table, the identity is compared only while this process runs. Startup has warned of that.
         let all = unless_inaccessible(store.all().await)?;
         let own = all.into_iter().find(|record| record.is_of(subscription, broker.product()));
         Ok(own.map(|record| (store, record)))
@@ -137,13 +138,5 @@ impl SourceWatch<'_> {
     async fn report_loss(&self) {
         let Maintenance { broker, subscription, records, .. } = self.context;
         Recorder::new(records.clone(), &**broker, subscription).record(&[Loss::of_source()]).await;
-    }
-}
-
-/// Without the table of deployments, the identity is compared only while this process runs. Startup has warned of that.
-fn unless_inaccessible<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
-    match result {
-        Err(error) if error.fault() == Fault::Schema => Ok(T::default()),
-        result => result,
     }
 }

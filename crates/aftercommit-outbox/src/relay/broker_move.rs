@@ -2,7 +2,7 @@
 //! or miss the consumers that have yet to move.
 
 use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{Broker, ConfigError, StoreError, handover, inert};
+use aftercommit_core::{Broker, ConfigError, handover, inert, unless_inaccessible};
 
 use crate::error::RelayError;
 use crate::store::erased::AnyOutbox;
@@ -15,7 +15,8 @@ pub(super) async fn check(
     let is_postgres = |target: &RelayTarget| target.broker.kind == handover::BROKER;
     let previous = previous.and_then(|broker| Some((broker.identity(), broker.handover()?)));
     let previous = previous.filter(|(identity, _)| identity.differs_from(&own.broker));
-    let last = if_recorded(store.last_relay().await)?.and_then(|relay| relay.target);
+    // The heartbeat reports a missing table.
+    let last = unless_inaccessible(store.last_relay().await)?.and_then(|relay| relay.target);
     let replaced =
         last.filter(|it| is_postgres(it) && it.broker.differs_from(&own.broker) && it.conflicts_with(own));
     if let Some(replaced) = replaced
@@ -37,7 +38,7 @@ pub(super) async fn check(
             inert(obstacle)
         )));
     }
-    for relay in if_recorded(store.running_relays().await)? {
+    for relay in unless_inaccessible(store.running_relays().await)? {
         if let Some(other) =
             relay.target.as_ref().filter(|it| it.conflicts_with(own) && is_postgres(it) != is_postgres(own))
         {
@@ -49,12 +50,4 @@ pub(super) async fn check(
         }
     }
     Ok(())
-}
-
-/// The heartbeat reports a missing table.
-fn if_recorded<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
-    match result {
-        Err(error) if !error.is_retryable() => Ok(T::default()),
-        result => result,
-    }
 }

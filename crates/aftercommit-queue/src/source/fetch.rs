@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::BoxError;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -21,14 +20,7 @@ pub enum Mode {
     DeadLetters,
 }
 
-pub(super) enum Fetched {
-    Some(Vec<(Held, Claimed)>),
-    Nothing,
-    /// The queue does not exist.
-    Missing,
-    NotRead(BoxError),
-    NotClaimed(BoxError),
-}
+pub(super) type Fetched = Poll<(Held, Claimed)>;
 
 /// Fetches from one queue.
 pub(super) struct Fetch {
@@ -62,8 +54,7 @@ impl Fetch {
         }
         let claim = Claim { token, reader: self.reader, held, limit, bytes, visibility: self.visibility };
         match self.storage.poll(claim).await {
-            Poll::Claimed(claimed) if claimed.is_empty() => Fetched::Nothing,
-            Poll::Claimed(claimed) => Fetched::Some(leases.put(token, claimed)),
+            Poll::Claimed(claimed) => Fetched::Claimed(leases.put(token, claimed)),
             Poll::Missing => Fetched::Missing,
             Poll::NotRead(error) => Fetched::NotRead(error),
             Poll::NotClaimed(error) => Fetched::NotClaimed(error),

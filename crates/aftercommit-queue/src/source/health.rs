@@ -33,8 +33,8 @@ impl SourceHealth {
     /// Records the result of a fetch. An empty fetch does not show whether writes work.
     pub(super) fn observe(&self, fetched: &Fetched) {
         match fetched {
-            Fetched::Some(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
-            Fetched::Nothing => self.read(&Ok(true)),
+            Fetched::Claimed(held) if held.is_empty() => self.read(&Ok(true)),
+            Fetched::Claimed(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
             Fetched::Missing => self.read(&Ok(false)),
             Fetched::NotRead(error) => self.update(|state| state.reading = Some(chain(&**error))),
             Fetched::NotClaimed(error) => self.update(|state| state.writing = Some(chain(&**error))),

@@ -22,21 +22,13 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             let start = || consumer.clone().start(Arc::clone(change.previous()), queue.clone());
             let starting = self.retry(|| start().map_err(ServiceError::starting(queue)));
             let Some(running) = stop.run_until_cancelled(starting).await else { return Ok(()) };
-            let running = running?;
-            change.report_to(&running.health());
-            self.add_consumer(started, running);
+            self.add_consumer(started, running?);
         }
         self.handle.state().is_moving = true;
-        if let Some(consumers) = started.consumers.take() {
-            let until = async {
-                stop.run_until_cancelled(change.drained()).await;
-                // Their shutdown is no reason for a restart.
-                self.handle.state().consumers = None;
-            };
-            consumers.until(until).await?;
-        }
-        let finished = stop.run_until_cancelled(change.finish()).await;
+        // The shutdown of these consumers is no reason for a restart.
+        let on_stop = || self.handle.state().consumers = None;
+        let has_left = change.run(started.consumers.take(), stop.cancelled(), on_stop).await;
         self.handle.state().is_moving = false;
-        finished.unwrap_or(Ok(())).map_err(ServiceError::Deployment)
+        Ok(has_left.map(drop)?)
     }
 }

@@ -104,7 +104,7 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
     async fn run(&self, served: &CancellationToken) -> [Result<(), ServiceError>; 3] {
         let (stop, consumed, mut started) = (&self.handle.stop, CancellationToken::new(), Started::default());
         let start = match self.start_unless_stopped(&mut started).await {
-            // A step returns a retryable error only at a shutdown. A consumer on the previous broker may fail with any.
+            // A step returns a retryable error only at a shutdown. A move may fail with any.
             Some(Err(error)) if !error.is_retryable() || matches!(error, ServiceError::Consumer(_)) => {
                 stop.cancel();
                 Err(error)

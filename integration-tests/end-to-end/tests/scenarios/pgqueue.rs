@@ -63,12 +63,18 @@ impl Shop {
         Self { url, topic, store, rounds, stop, producer }
     }
 
-    /// Each instance has its own pool.
-    async fn service(&self, broker: &str) -> Service<PgInbox> {
+    fn orders(&self) -> Subscription {
         let retry = RetryPolicy::new([Duration::from_secs(5); 25]).unwrap();
-        let orders = Subscription::topic("shipping", &self.topic).unwrap().ordered().with_retry(retry);
-        let store = PgInbox::connect(&self.url).await.unwrap();
-        let service = Service::new(store, broker).consumer(orders, typed_fn(handle));
+        Subscription::topic("shipping", &self.topic).unwrap().ordered().with_retry(retry)
+    }
+
+    async fn service(&self, broker: &str) -> Service<PgInbox> {
+        self.without_consumers(broker).await.consumer(self.orders(), typed_fn(handle))
+    }
+
+    /// Each instance has its own pool.
+    async fn without_consumers(&self, broker: &str) -> Service<PgInbox> {
+        let service = Service::new(PgInbox::connect(&self.url).await.unwrap(), broker);
         // The events of a failed publish wait for their lease.
         let service = service
             .relay_with(|relay| relay.publish_within(Duration::from_secs(10)).lease(Duration::from_secs(25)));

@@ -1,20 +1,24 @@
 //! A rolling deploy to another broker, under load, with a backlog, a retry and a dead letter that blocks its key.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit::ServiceError;
-use aftercommit_core::{ConsumerName, chain};
+use aftercommit_core::{ConsumerName, Destination, Message, Outgoing, Subscription, chain};
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::deployment::BrokerMove;
 use aftercommit_inbox::failures::StoredFailures;
 use aftercommit_inbox::failures::admin::Query;
 use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::{Consumer, ConsumerError, InboxStore as _, handler_fn, sequenced, typed_fn};
 use aftercommit_outbox::{Relay, RelayError};
+use sqlx::PgConnection;
 use test_support::logs;
+use tokio::time::timeout;
 
-use super::Shop;
+use super::{Shop, handle};
 use crate::instance::Instance;
 
 fn new_schema() -> String {
@@ -134,4 +138,88 @@ async fn old_broker_stays_open_while_the_new_source_is_missing() {
     let rolled_back = Instance::start(shop.service(&old).await).await;
     shop.expect_each_event_once_in_order().await;
     rolled_back.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sequences_per_source_continue_under_the_name_of_the_queue() {
+    let mut shop = Shop::open(new_schema()).await;
+    let service = async |broker: &str| {
+        let handler = sequenced(shop.store.clone(), &shop.orders().consumer, typed_fn(handle));
+        shop.without_consumers(broker).await.consumer(shop.orders(), handler.per_source())
+    };
+    // The second move must pass on the name that the first has recorded.
+    let brokers = [shop.url.clone(), new_schema(), Product::Kafka.url("")];
+    let mut instance = Instance::start(service(&brokers[0]).await).await;
+    for pair in brokers.windows(2) {
+        shop.expect_progress().await;
+        instance.stop().await;
+        instance = Instance::start(service(&pair[1]).await.previous_broker(&pair[0])).await;
+    }
+    shop.expect_progress().await;
+    instance.stop().await;
+    let last = Instance::start(service(&brokers[2]).await).await;
+    shop.expect_each_event_once_in_order().await;
+    shop.until("count(*) = 8 FROM inbox_sequences").await;
+    last.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topic_cannot_be_renamed_during_a_move() {
+    let mut shop = Shop::open(new_schema()).await;
+    let old = shop.url.clone();
+    let first = Instance::start(shop.service(&old).await).await;
+    let new = new_schema();
+    let renamed = async || {
+        let purchases = Subscription::topic("shipping", "purchases").unwrap().ordered();
+        let service = aftercommit::Service::new(shop.store.clone(), &new);
+        service.consumer(purchases, typed_fn(handle)).shutdown_on(std::future::pending())
+    };
+    for service in [renamed().await, renamed().await.previous_broker(&old)] {
+        let error = timeout(TIMEOUT, service.run()).await.unwrap().unwrap_err();
+        assert!(chain(&error).contains("rename it in a separate deploy"), "{error:?}");
+    }
+    shop.expect_each_event_once_in_order().await;
+    shop.until("count(*) = 1 FROM inbox_deployments").await;
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instance_that_reaches_the_old_queue_late_keeps_no_other_from_starting() {
+    let mut shop = Shop::open(new_schema()).await;
+    let old = shop.url.clone();
+    let new = Product::RabbitMq.url("");
+    Instance::start(shop.service(&old).await).await.stop().await;
+    let broker = aftercommit::connect(&new).await.unwrap();
+    let previous = aftercommit::connect(&old).await.unwrap();
+    let orders = [shop.orders().failures_in_database()];
+    let late = BrokerMove::plan(&shop.store, &broker, Some(Arc::clone(&previous)), &orders).await;
+    let late = late.unwrap().unwrap();
+    Instance::start(shop.service(&new).await.previous_broker(&old)).await.stop().await;
+
+    let queues = Vec::from_iter(late.queues().map(|(_, queue)| queue.clone()));
+    let consumer = Consumer::new(shop.store.clone(), typed_fn(handle));
+    let draining = consumer.start_all(previous, queues).await.unwrap();
+    let moved = Instance::start(shop.service(&new).await).await;
+    shop.expect_each_event_once_in_order().await;
+    draining.until(async {}).await.unwrap();
+    moved.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn service_returns_the_retryable_error_of_a_draining_consumer() {
+    let shop = Shop::open(new_schema()).await;
+    Instance::start(shop.service(&shop.url).await).await.stop().await;
+    let publisher = aftercommit::connect(&shop.url).await.unwrap().publisher().await.unwrap();
+    let message = Message::new("[0,0]").with_id("backlog");
+    publisher.publish(Outgoing::new(Destination::new(&shop.topic), message)).await.unwrap();
+
+    let service = shop.without_consumers(&new_schema()).await.previous_broker(&shop.url);
+    let handle = service.handle();
+    let never_returns = handler_fn(move |_: &mut PgConnection, _| {
+        handle.shut_down();
+        Box::pin(std::future::pending())
+    });
+    let consumer = |store| Consumer::new(store, never_returns).shutdown_timeout(Duration::from_millis(100));
+    let result = timeout(TIMEOUT, service.consumer_with(shop.orders(), consumer).run()).await.unwrap();
+    assert!(matches!(result, Err(ServiceError::Consumer(ConsumerError::ShutdownTimedOut(_)))), "{result:?}");
 }
