@@ -104,12 +104,9 @@ impl Announcement {
             }
             let mut record = Deployment::announced(subscription, broker.product());
             let identity = broker.identity();
-            // A move deletes the records of these queues, but rebuilds and sequences depend on them.
-            for queue in predecessors(&known, subscription, &identity) {
-                record.consumer_sources.extend(queue.has_run().then(|| queue.describe_source()));
-                record.original_source =
-                    Some(queue.original_source.as_ref().unwrap_or(&queue.source).clone());
-            }
+            predecessors(&known, subscription, &identity)
+                .into_iter()
+                .for_each(|queue| record.replace_queue(queue));
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
             let has_run = has_record
                 || match has_inbox(store, &subscription.consumer).await {

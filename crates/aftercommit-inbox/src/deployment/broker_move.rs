@@ -176,8 +176,9 @@ impl BrokerMove {
             on_stop();
         };
         if let Some(consumers) = consumers {
-            self.queues()
-                .for_each(|(_, queue)| consumers.health().report_signal(&queue.source, &self.signal));
+            for (_, queue) in self.queues() {
+                consumers.health().report_signal(&queue.source, &self.signal);
+            }
             consumers.until(until).await?;
         } else {
             until.await;
@@ -295,6 +296,10 @@ impl BrokerMove {
         let identity = self.broker.identity();
         let is_on_previous = |it: &Deployment| it.is_of(new, &identity.kind) && it.precedes(new, &identity);
         if !record.is_of(new, &identity.kind) {
+            // Without a service, the new source may have no record yet.
+            let mut successor = Deployment::announced(new, &identity.kind);
+            successor.replace_queue(record);
+            deployments.add(&successor).await?;
             deployments.forget(record).await?;
         } else if deployments.all().await?.iter().any(is_on_previous) {
             // The same queue in another database has the same record, which another instance may have updated.

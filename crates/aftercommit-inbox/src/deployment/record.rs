@@ -158,6 +158,12 @@ impl Deployment {
         }
     }
 
+    /// Keeps what rebuilds and sequences need from the record of a queue, which a move deletes.
+    pub(super) fn replace_queue(&mut self, queue: &Self) {
+        self.consumer_sources.extend(queue.has_run().then(|| queue.describe_source()));
+        self.original_source = Some(queue.original_source.as_ref().unwrap_or(&queue.source).clone());
+    }
+
     pub(crate) fn is_of(&self, subscription: &Subscription, broker: &str) -> bool {
         self.consumer == subscription.consumer.as_str()
             && self.broker == broker

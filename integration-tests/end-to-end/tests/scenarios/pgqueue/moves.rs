@@ -223,3 +223,26 @@ async fn service_returns_the_retryable_error_of_a_draining_consumer() {
     let result = timeout(TIMEOUT, service.consumer_with(shop.orders(), consumer).run()).await.unwrap();
     assert!(matches!(result, Err(ServiceError::Consumer(ConsumerError::ShutdownTimedOut(_)))), "{result:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn move_without_a_service_leaves_the_record_of_the_new_source() {
+    let mut shop = Shop::open(new_schema()).await;
+    Instance::start(shop.service(&shop.url).await).await.stop().await;
+    let url = Product::RabbitMq.url("");
+    let new = aftercommit::connect(&url).await.unwrap();
+    let old = aftercommit::connect(&shop.url).await.unwrap();
+    let orders = [shop.orders().failures_in_database()];
+    let change = BrokerMove::plan(&shop.store, &new, Some(Arc::clone(&old)), &orders).await.unwrap().unwrap();
+    new.declare(&orders[0]).await.unwrap();
+    let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
+    let draining = Consumer::new(shop.store.clone(), typed_fn(handle)).start_all(old, queues).await.unwrap();
+    let has_left = timeout(TIMEOUT, change.run(Some(draining), std::future::pending(), || ())).await;
+    assert!(has_left.unwrap().unwrap());
+
+    let records = shop.store.consumer_control().unwrap().deployments().unwrap().all().await.unwrap();
+    let moved = records.iter().find(|record| record.broker == "rabbitmq");
+    assert!(moved.is_some_and(|record| record.has_read(&orders[0].source)), "{records:?}");
+    let moved = Instance::start(shop.service(&url).await.previous_broker(&shop.url)).await;
+    shop.expect_each_event_once_in_order().await;
+    moved.stop().await;
+}
