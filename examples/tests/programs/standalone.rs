@@ -142,7 +142,7 @@ fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
     for (right, wrong) in [
         (".event(ship).with_state(store.outbox())", ".event(ship)"),
         (".with_state(store.outbox())", ".with_state(7)"),
-        ("parcel: &ParcelShipped", "parcel: ParcelShipped"),
+        ("parcel: &ParcelShipped", "parcel: &mut ParcelShipped"),
         ("_db: &mut SqliteConnection, ", ""),
     ] {
         assert!(correct.contains(right), "{right}");
