@@ -42,7 +42,7 @@ impl FileQueue {
         if jumped {
             let reset = self.file.write(ResetClock { queue }).await?;
             tracing::warn!(
-                messages = reset,
+                mended = reset,
                 "the system clock jumped back; restarted the affected leases and delays"
             );
         }

@@ -97,16 +97,15 @@ impl Announcement {
         let mut histories = vec![None; subscriptions.len()];
         let mut has_added = false;
         for (subscription, history) in subscriptions.iter().zip(&mut histories) {
-            if subscription.is_draining
-                || known.iter().any(|record| record.is_of(subscription, broker.product()))
-            {
+            let is_known = known.iter().any(|record| record.is_of(subscription, broker.product()));
+            if is_known || subscription.is_draining {
                 continue;
             }
             let mut record = Deployment::announced(subscription, broker.product());
             let identity = broker.identity();
-            predecessors(&known, subscription, &identity)
-                .into_iter()
-                .for_each(|queue| record.replace_queue(queue));
+            for queue in predecessors(&known, subscription, &identity) {
+                record.replace_queue(queue);
+            }
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
             let has_run = has_record
                 || match has_inbox(store, &subscription.consumer).await {
