@@ -103,7 +103,7 @@ fn lax_server_is_refused_and_still_truncates_nothing() {
     assert_named(&findings(&["--database", &node.url()], 1), "error", &["innodb_flush_log_at_trx_commit"]);
     assert_prints(
         &job.home.run(&["consume", "--config", "c.toml"]).expect(3),
-        &["--allow-unsafe-setting=innodb_flush_log_at_trx_commit"],
+        &["set innodb_flush_log_at_trx_commit = 1"],
     );
     job.publish(["long", "ok"].map(|text| format!(r#"{{"s":"{text}"}}"#)), &[]);
     job.start(&["--allow-unsafe-commit"]).until_logged("applied 1, duplicates 0, retried 0, dead-lettered 1");

@@ -68,5 +68,7 @@ fn refusal_names_the_flag_that_accepts_only_that_setting() {
         &["accepted as innodb_doublewrite"],
     );
     node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2").unwrap();
-    assert_prints(&consume(&[flag]).expect(3), &["--allow-unsafe-setting=innodb_flush_log_at_trx_commit"]);
+    let refused = consume(&[flag]).expect(3);
+    assert_prints(&refused, &["no storage makes innodb_flush_log_at_trx_commit safe"]);
+    assert!(!refused.all().contains("--allow-unsafe-setting"), "{}", refused.all());
 }
