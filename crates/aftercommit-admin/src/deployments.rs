@@ -1,6 +1,6 @@
 //! Reads the record of what is deployed.
 
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError, unless_inaccessible};
 use aftercommit_inbox::deployment::{Deployment, DeploymentStore, Stage};
 
 use crate::Admin;
@@ -15,10 +15,7 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn deployments(&self) -> Result<Vec<Deployment>, StoreError> {
-        let mut records = match async { self.deployment_store()?.all().await }.await {
-            Err(error) if error.fault() == Fault::Schema => Vec::new(),
-            records => records?,
-        };
+        let mut records = unless_inaccessible(async { self.deployment_store()?.all().await }.await)?;
         records.retain(|record| record.stage == Stage::Started);
         Ok(records)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit::core::facts::Loss;
-use aftercommit::core::{BoxError, Broker, Fault, Signal, StoreError, inert};
+use aftercommit::core::{BoxError, Broker, Signal, StoreError, inert, unless_inaccessible};
 use aftercommit::inbox::Session as _;
 use aftercommit::inbox::control::ConsumerControl;
 use aftercommit::{Health, Subscription};
@@ -173,11 +173,10 @@ impl<S: MirrorStore> Maintenance<S> {
     async fn report_gap(&self, gap: &str) -> Result<(), StoreError> {
         let control = self.store.consumer_control();
         if let Some(facts) = control.as_deref().and_then(ConsumerControl::facts) {
-            match facts.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await {
-                // Startup has warned that this role cannot record the status.
-                Err(error) if error.fault() == Fault::Schema => {}
-                recorded => recorded?,
-            }
+            let recorded =
+                facts.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await;
+            // Startup has warned if this role cannot record the status.
+            unless_inaccessible(recorded)?;
         }
         let table = &self.mirror.table;
         command::warn(format!(
