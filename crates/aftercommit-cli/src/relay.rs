@@ -11,7 +11,7 @@ use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
-use crate::args::{RelayArgs, StoreArgs};
+use crate::args::{RelayArgs, RelayUrls, StoreArgs};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::interrupt::stoppable;
 use crate::service::Service;
@@ -23,15 +23,13 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
-    let (broker, database) = args.urls()?;
-    let previous = args.previous_broker_url()?;
+    let urls = args.urls()?;
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
-        let awaits_move = previous.is_some() && args.service.wait.is_none();
+        let awaits_move = urls.previous_broker.is_some() && args.service.wait.is_none();
         let service = if awaits_move { service.with_wait(Duration::MAX) } else { service };
-        let started =
-            service.retry(stop, async || start(args, &broker, previous.as_deref(), &database).await).await?;
+        let started = service.retry(stop, async || start(args, &urls).await).await?;
         let Some((running, broker, database)) = started else { return Ok(exit::OK) };
         output::err("publishing events; press Ctrl-C to stop");
         service.watch_relay(running.health());
@@ -54,16 +52,14 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
 
 async fn start(
     args: &RelayArgs,
-    broker: &str,
-    previous: Option<&str>,
-    database: &str,
+    urls: &RelayUrls,
 ) -> Result<(Running, Arc<dyn Broker>, Database), CommandError> {
-    let broker = aftercommit::connect(broker)
+    let broker = aftercommit::connect(&urls.broker)
         .await
         .map_err(CommandError::context("failed to connect to the broker"))?;
-    let previous = connect_previous(previous).await?;
+    let previous = connect_previous(urls.previous_broker.as_deref()).await?;
     let store = args.store.for_relay(args.tuning.lanes);
-    let database = Database::open_for(Purpose::Service, database, &store, DatabaseLabel::ONLY).await?;
+    let database = Database::open_for(Purpose::Service, &urls.database, &store, DatabaseLabel::ONLY).await?;
     let running: Result<Running, CommandError> =
         with_store!(&database, |store| start_on(args, store.outbox(), &broker, previous).await);
     match running {

@@ -75,6 +75,13 @@ pub(crate) struct RelayArgs {
     pub(crate) service: ServiceArgs,
 }
 
+/// They may contain passwords.
+pub(crate) struct RelayUrls {
+    pub(crate) broker: String,
+    pub(crate) database: String,
+    pub(crate) previous_broker: Option<String>,
+}
+
 impl RelayArgs {
     pub(crate) fn configure<S: OutboxStore>(&self, relay: Relay<S>) -> Result<Relay<S>, CommandError> {
         let orders = self.order.iter().map(|text| match text.rsplit_once('=') {
@@ -103,16 +110,14 @@ impl RelayArgs {
             .keep_published(Some(self.keep_published)))
     }
 
-    /// The URLs of the broker and the database.
-    pub(crate) fn urls(&self) -> Result<(String, String), CommandError> {
+    pub(crate) fn urls(&self) -> Result<RelayUrls, CommandError> {
         let config = self.connection.load()?;
-        let broker =
-            broker_url(self.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
-        Ok((broker, required_database_url(self.connection.database.as_deref(), config.as_ref())?))
-    }
-
-    pub(crate) fn previous_broker_url(&self) -> Result<Option<String>, CommandError> {
-        previous_broker_url(self.previous_broker.as_deref(), self.connection.load()?.as_ref())
+        let config = config.as_ref();
+        Ok(RelayUrls {
+            broker: broker_url(self.broker.as_deref(), config)?.ok_or_else(|| missing_url("broker"))?,
+            database: required_database_url(self.connection.database.as_deref(), config)?,
+            previous_broker: previous_broker_url(self.previous_broker.as_deref(), config)?,
+        })
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
