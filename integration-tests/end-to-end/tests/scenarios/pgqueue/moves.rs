@@ -147,7 +147,7 @@ async fn sequences_per_source_continue_under_the_name_of_the_queue() {
         let handler = sequenced(shop.store.clone(), &shop.orders().consumer, typed_fn(handle));
         shop.without_consumers(broker).await.consumer(shop.orders(), handler.per_source())
     };
-    // The second move must pass on the name that the first has recorded.
+    // The queue keeps its name in the first move, and becomes the topic in the second.
     let brokers = [shop.url.clone(), new_schema(), Product::Kafka.url("")];
     let mut instance = Instance::start(service(&brokers[0]).await).await;
     for pair in brokers.windows(2) {
@@ -169,12 +169,12 @@ async fn topic_cannot_be_renamed_during_a_move() {
     let old = shop.url.clone();
     let first = Instance::start(shop.service(&old).await).await;
     let new = new_schema();
-    let renamed = async || {
+    let renamed = || {
         let purchases = Subscription::topic("shipping", "purchases").unwrap().ordered();
         let service = aftercommit::Service::new(shop.store.clone(), &new);
         service.consumer(purchases, typed_fn(handle)).shutdown_on(std::future::pending())
     };
-    for service in [renamed().await, renamed().await.previous_broker(&old)] {
+    for service in [renamed(), renamed().previous_broker(&old)] {
         let error = timeout(TIMEOUT, service.run()).await.unwrap().unwrap_err();
         assert!(chain(&error).contains("rename it in a separate deploy"), "{error:?}");
     }
