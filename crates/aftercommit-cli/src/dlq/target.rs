@@ -11,7 +11,7 @@ use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{LettersArgs, url};
+use crate::args::LettersArgs;
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
@@ -25,7 +25,7 @@ pub(super) struct Target<'a> {
     pub(super) stop: &'a CancellationToken,
     pub(super) is_database: bool,
     config: Option<Config>,
-    /// Without a config file, the recorded subscriptions that the options select.
+    /// Without [its own config file](Self::own_config), the recorded subscriptions that the options select.
     recorded: Vec<Deployment>,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Target<'a> {
     ) -> Result<Self, CommandError> {
         let config = args.connection.load()?;
         let mut target = Self { args, stop, is_database: false, config, recorded: Vec::new() };
-        if target.config.is_none()
+        if target.own_config().is_none()
             && let Ok(Some(url)) = target.database_url()
         {
             let read =
@@ -47,9 +47,16 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
+    /// The config file, unless `--consumer` names another consumer, for which the file only gives the URLs.
+    fn own_config(&self) -> Option<&Config> {
+        let config = self.config.as_ref()?;
+        let names = [config.first().consumer.as_str(), config.first().name().as_str()];
+        self.args.consumer.as_deref().is_none_or(|consumer| names.contains(&consumer)).then_some(config)
+    }
+
     fn choose_storage(&self) -> Result<FailureStorage, CommandError> {
         let args = self.args;
-        if let Some(storage) = args.failures.or_else(|| Some(self.config.as_ref()?.first().failures)) {
+        if let Some(storage) = args.failures.or_else(|| Some(self.own_config()?.first().failures)) {
             return Ok(storage);
         }
         if self.shared(Deployment::failures) == Some(FailureStorage::Database) {
@@ -57,8 +64,9 @@ impl<'a> Target<'a> {
         }
         // With all that the broker needs, --database only names the inbox.
         let is_named = args.consumer.is_some() && (args.source.is_some() || self.recorded.len() == 1);
-        let has_broker = args.broker.is_some() || (is_named && url::BROKER.given(None)?.is_some());
-        let has_database = !has_broker && url::DATABASE.given(args.connection.database.as_deref())?.is_some();
+        let has_broker =
+            args.broker.is_some() || (is_named && broker_url(None, self.config.as_ref())?.is_some());
+        let has_database = !has_broker && self.database_url()?.is_some();
         Ok(if has_database { FailureStorage::Database } else { FailureStorage::Broker })
     }
 
@@ -74,22 +82,22 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn consumer(&self) -> Option<&str> {
-        let name = self.name(self.args.consumer.as_deref(), |record| &record.consumer);
-        name.or_else(|| Some(self.config.as_ref()?.first().consumer.as_str()))
+        let stored_name = self.own_config().map(|config| config.first().consumer.as_str());
+        stored_name.or_else(|| self.name(self.args.consumer.as_deref(), |record| &record.consumer))
     }
 
     pub(super) fn source(&self) -> Option<&str> {
         let name = self.name(self.args.source.as_deref(), |record| &record.source);
-        name.or_else(|| self.config.as_ref()?.only_source())
+        name.or_else(|| self.own_config()?.only_source())
     }
 
     /// Those of the config file.
     pub(super) fn subscriptions(&self) -> &[Subscription] {
-        self.config.as_ref().map_or(&[], |config| &config.subscriptions)
+        self.own_config().map_or(&[], |config| &config.subscriptions)
     }
 
     pub(super) fn retention(&self) -> Option<Duration> {
-        match &self.config {
+        match self.own_config() {
             Some(config) => config.retention,
             // `None` is less than any time.
             None => self.recorded.iter().map(|record| record.retention).min()?,
@@ -153,7 +161,7 @@ impl<'a> Target<'a> {
             );
         };
         let (Some(consumer), Some(source)) = (self.consumer(), self.source()) else {
-            return usage(if self.config.is_some() {
+            return usage(if self.own_config().is_some() {
                 "the config file has several sources, each with its own dead letters at the broker; pass --source"
             } else {
                 "the dead letters at a broker need --source and --consumer, or --config"

@@ -48,6 +48,16 @@ fn commands_read_a_renamed_consumer_from_the_record() {
     for command in ["dlq list", "dlq list --consumer sums", "dlq list --consumer c --source s"] {
         assert_prints(&run(command).expect(0), &["bad"]);
     }
+    // The status repeats its `--config` in the commands for every consumer.
+    let other =
+        format!("consumer = 'other'\nsource = 'other'\ndatabase = '{}'\n[on.a]\nsql = []", job.database);
+    fs::write(job.home.path("other.toml"), other).unwrap();
+    for file in ["c.toml", "other.toml"] {
+        for name in ["c", "sums"] {
+            let list = job.home.run(&["dlq", "list", "--consumer", name, "--config", file]);
+            assert_prints(&list.expect(0), &["bad"]);
+        }
+    }
     let status = job.home.run(&["status", "--consumer", "sums", "--database", &job.database]);
     assert_prints(&status.expect(1), &["c has 1 dead letter"]);
     let refused = run("consumer rebuild --consumer sums --table totals");
