@@ -14,6 +14,17 @@ pub(super) fn expand_url(template: &str) -> Result<String, String> {
     expand(template, |name| std::env::var(name).ok(), encode)
 }
 
+/// Whether the text has `$NAME` for a variable that is set, which a shell would replace and [`expand`] does not.
+#[cfg(feature = "http")]
+pub(super) fn has_variable_without_braces(template: &str) -> bool {
+    let names = template.split('$').skip(1).filter_map(|rest| rest.split(|c| !is_in_name(c)).next());
+    names.filter(|name| !name.is_empty()).any(|name| std::env::var_os(name).is_some())
+}
+
+const fn is_in_name(character: char) -> bool {
+    character.is_ascii_alphanumeric() || character == '_'
+}
+
 /// Percent-encodes a user name, a password or the value of a query key.
 fn encode(before: &str, value: String, after: &str) -> String {
     let in_authority =
@@ -43,9 +54,7 @@ fn expand(
     let mut url = String::new();
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("${") {
-        let is_name = |name: &str| {
-            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        };
+        let is_name = |name: &str| !name.is_empty() && name.chars().all(is_in_name);
         let (name, after) = after
             .split_once('}')
             .filter(|(name, _)| is_name(name))

@@ -47,9 +47,10 @@ impl Posting {
 mod endpoints {
     use aftercommit::http::Endpoint;
     use aftercommit_diagnostics::command::CommandError;
+    use aftercommit_statements::Location;
 
     use super::{Duration, Posting, Target};
-    use crate::config::environment::{expand_name, expand_url};
+    use crate::config::environment::{expand_name, expand_url, has_variable_without_braces};
 
     impl Posting {
         /// By route.
@@ -72,14 +73,24 @@ mod endpoints {
                 endpoint = endpoint.timeout(*timeout).map_err(|error| at.error(error))?;
             }
             for (template, at) in &self.secrets {
-                let secret = expand_name(template).map_err(|what| at.error(what))?;
+                let secret = expand_credential(template, at)?;
                 endpoint = endpoint.secret(&secret).map_err(|error| at.error(error))?;
             }
             for (name, (template, at)) in &self.headers {
-                let value = expand_name(template).map_err(|what| at.error(what))?;
+                let value = expand_credential(template, at)?;
                 endpoint = endpoint.header(name, &value).map_err(|error| at.error(error))?;
             }
             Ok(endpoint)
         }
+    }
+
+    /// A wrong credential shows only as the application's refusal, far from its cause.
+    fn expand_credential(template: &str, at: &Location) -> Result<String, CommandError> {
+        if has_variable_without_braces(template) {
+            tracing::warn!(
+                "{at}: $NAME is used as it is written; to insert that environment variable, write ${{NAME}}"
+            );
+        }
+        expand_name(template).map_err(|what| at.error(what))
     }
 }

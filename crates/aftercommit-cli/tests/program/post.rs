@@ -194,6 +194,22 @@ fn check_and_try_send_nothing_unless_asked() {
 }
 
 #[test]
+fn variable_without_braces_in_a_header_warns() {
+    let check = |value: &str| {
+        let route = "[on.a]\npost = 'http://localhost:3000/a'";
+        let job = Job::new(None, "SELECT ''", &format!("headers.Authorization = 'Bearer {value}'\n{route}"));
+        let mut command = job.home.command(&["consume", "--config", "c.toml", "--check"]);
+        String::from_utf8(command.env("TOKEN", "hunter2").output().unwrap().stderr).unwrap()
+    };
+    let log = check("$TOKEN");
+    assert!(log.contains("c.toml:5: headers.Authorization: $NAME is used as it is written"), "{log}");
+    assert!(!log.contains("hunter2"), "{log}");
+    for value in ["${TOKEN}", "pa$sword$"] {
+        assert!(!check(value).contains("$NAME"), "{value}");
+    }
+}
+
+#[test]
 fn sample_shows_no_made_up_id_for_a_position() {
     let application = Application::new();
     let job = Job::new(None, SCHEMA, &format!("id = 'position'\n[on.order]\npost = '{}'", application.url()));
