@@ -401,7 +401,7 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
-    /// is stored, and must not block. A panic in it is caught and logged.
+    /// is stored, and must not block. A panic in it is caught and logged. A message that runs again and fails again is reported again.
     #[must_use]
     pub fn on_dead_letter(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_dead_letter = Some(Arc::new(callback));

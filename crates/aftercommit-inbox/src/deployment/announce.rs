@@ -206,6 +206,9 @@ fn warn_of_other_database(Subscription { consumer, source, .. }: &Subscription) 
     );
 }
 
+const SEQUENCES_ADVICE: &str = "; `Sequenced::per_source` would restart each aggregate there, so replace it with a `namespace` that \
+    returns the old name";
+
 fn warn_of_other_sources(
     known: &[Deployment],
     new: &Subscription,
@@ -217,9 +220,10 @@ fn warn_of_other_sources(
     for earlier in own
         .filter(|record| !running.iter().any(|it| record.is_of(it, broker) || record.precedes(it, identity)))
     {
+        let sequences = if earlier.source == new.source { "" } else { SEQUENCES_ADVICE };
         tracing::warn!(
             "{} now reads {} on {broker}, and has read {} on {}, which this process does not read; if the new source replaces that \
-             one, keep an instance on it until it is drained, and then run `aftercommit inbox forget`",
+             one, keep an instance on it until it is drained, and then run `aftercommit inbox forget`{sequences}",
             new.name(),
             new.source,
             inert(&earlier.source),

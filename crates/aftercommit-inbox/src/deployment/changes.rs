@@ -27,7 +27,11 @@ pub(super) fn warnings(
     }
     let has_lost_order = before.is_ordered && !now.is_ordered;
     if has_lost_order || (before.blocks_keys && !now.blocks_keys) {
-        let setting = if has_lost_order { "Subscription::ordered" } else { "blocking keys" };
+        let setting = if has_lost_order {
+            "Subscription::ordered or the config key `ordered`"
+        } else {
+            "blocking keys"
+        };
         warnings.push(format!(
             "{name} kept each key's order on {source} at its last start, and no longer does, so a later message can overtake a \
              failed one; if its handler relies on the order, restore {setting}"
@@ -42,13 +46,31 @@ pub(super) fn warnings(
     if before.ids != now.ids && former_ids != Some(&before.ids) {
         warnings.push(format!(
             "{name} identified the messages of {source} by {} at its last start, and now by {}, so a redelivered one is handled \
-             again, and one whose new id is not unique is skipped; restore that, or pass the earlier policy to Consumer::former_ids",
+             again, and one whose new id is not unique is skipped; restore that, or in Rust pass the earlier policy to Consumer::former_ids",
             inert(&before.ids),
             now.ids
         ));
     }
     warnings.extend(missing_routes(name, before, now));
     warnings
+}
+
+/// The names of the other consumers that have read the same source.
+pub(super) fn others_on_source(records: &[Deployment], own: &Deployment) -> Vec<String> {
+    let identity = own.broker_identity();
+    let has_same_source =
+        |other: &Deployment| other.source == own.source && !other.broker_identity().differs_from(&identity);
+    let others =
+        records.iter().filter(|it| it.has_run() && !own.has_name(&it.consumer) && has_same_source(it));
+    others.map(|other| inert(&other.consumer).to_string()).collect()
+}
+
+pub(super) fn shared_queue(name: &str, queue: &str, others: &[String]) -> String {
+    format!(
+        "{name} reads the queue {queue}, which {} has also read; a queue gives each message to only one consumer, so each misses the \
+         other's messages: give each consumer a queue of its own, or run `aftercommit inbox forget` for a retired one",
+        others.join(" and ")
+    )
 }
 
 fn possible_rename(name: &str, record: &Deployment) -> Option<String> {

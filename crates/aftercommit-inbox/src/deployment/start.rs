@@ -120,6 +120,11 @@ impl Startup {
         for warning in changes::warnings(subscription.name().as_str(), before, &now, former_ids.as_deref()) {
             tracing::warn!("{warning}");
         }
+        let others = changes::others_on_source(records, &now);
+        // In a log, each consumer has a position of its own.
+        if !others.is_empty() && matches!(broker.history(subscription).await, Ok(History::None)) {
+            tracing::warn!("{}", changes::shared_queue(subscription.name().as_str(), &now.source, &others));
+        }
         if now != *before {
             self.changed.push(now);
         }

@@ -193,11 +193,23 @@ async fn renamed_function_is_no_missing_route() {
 }
 
 #[tokio::test]
+async fn second_consumer_of_one_queue_warns_even_if_it_is_confirmed() {
+    let it = fixture().await;
+    let on_queue = |consumer, queue| Subscription::new(consumer, queue).unwrap().confirm_new_consumer();
+    for (consumer, queue) in [("owner", "jobs"), ("owner", "jobs"), ("neighbour", "mail"), ("copy", "jobs")] {
+        start_and_stop(service(&it, on_queue(consumer, queue))).await;
+    }
+    assert_eq!(warnings("copy", "reads the queue jobs, which owner has also read"), 1);
+    assert_eq!(logs::count(&["WARN", "owner reads"]) + warnings("neighbour", ""), 0);
+}
+
+#[tokio::test]
 async fn another_source_or_database_warns() {
     let it = fixture().await;
     start_and_stop(service(&it, orders("moved"))).await;
     start_and_stop(service(&it, orders("moved")).topic_prefix("test.")).await;
     assert_eq!(warnings("moved", "now reads test.orders.moved on memory, and has read orders.moved"), 1);
+    assert_eq!(warnings("moved", "`Sequenced::per_source` would restart each aggregate"), 1);
 
     let other = fixture().await;
     let elsewhere = Service::with_broker(other.store.clone(), Arc::new(it.broker.connect()));
