@@ -6,7 +6,7 @@ use crate::json::Pointer;
 
 /// The notation, for errors.
 pub const NOTATION: &str = "a JSON pointer such as \"/order/id\", \"header:NAME\", \"key\", \"key:/POINTER\", \
-    \"routing_key\", \"topic\"";
+    \"routing_key\", \"topic\", \"schema_version\"";
 
 /// A part of a message, or a field in one. Databases store its `Debug` text, which must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,7 @@ pub enum Part {
     Topic,
     Id,
     Type,
+    SchemaVersion,
 }
 
 impl Source {
@@ -50,6 +51,7 @@ impl Source {
             ("topic", _, None) => Part::Topic,
             ("id", _, None) => Part::Id,
             ("type", _, None) => Part::Type,
+            ("schema_version", _, None) => Part::SchemaVersion,
             _ => return Err(format!("expected {NOTATION}, \"body\", \"id\" or \"type\"")),
         };
         Ok(Self { part, pointer: pointer.map(Pointer::parse).transpose()? })
@@ -72,6 +74,7 @@ impl fmt::Display for Part {
             Self::Topic => "the topic",
             Self::Id => "the message id",
             Self::Type => "the event type",
+            Self::SchemaVersion => "the schema version",
         })
     }
 }

@@ -91,6 +91,13 @@ fn other_sources_need_no_json_body() {
 }
 
 #[test]
+fn schema_version_is_1_unless_the_message_has_one() {
+    let read = |message| value(&message, "integer = 'schema_version'").unwrap();
+    assert_eq!(read(Message::default()), Value::Integer(Some(1)));
+    assert_eq!(read(Message::default().with_schema_version(2)), Value::Integer(Some(2)));
+}
+
+#[test]
 fn key_is_read_as_json_with_or_without_framing() {
     let read = |key: &'static [u8], parameter| value(&Message::default().with_key(key), parameter);
     for key in [&b"{\"id\": 7}"[..], b"\0\0\0\0\x01{\"id\": 7}"] {
