@@ -70,7 +70,7 @@ pub(crate) enum Command {
     Migrate(MigrateArgs),
     /// Write a config file for `consume` from a sample message and a table
     Init(InitArgs),
-    /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
+    /// Handle each message exactly once, with a config file's SQL or by posting it to an application, until stopped
     Consume(Box<ConsumeArgs>),
     /// Check a mirror's original and connector, or compare its copy with the original
     Mirror(Box<mirror::MirrorArgs>),

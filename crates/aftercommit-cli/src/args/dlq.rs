@@ -323,7 +323,7 @@ pub(crate) struct ReplayArgs {
     #[command(flatten)]
     pub(crate) action: ActionArgs,
     /// How long the inbox keeps its records; older dead letters are replayed only with --force (default: the config
-    /// file's `retention`, else 7d)
+    /// file's `retention`, or without a file the consumer's recorded one, else 7d)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) retention: Option<Duration>,
     /// Discard dead letters whose message was already handled, according to the inbox

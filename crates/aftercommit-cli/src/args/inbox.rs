@@ -79,7 +79,7 @@ pub(crate) enum RecordsCommand {
     /// Delete old records and stale attempt counters, in small batches
     #[command(after_help = PRUNE_EXAMPLES)]
     Prune(PruneArgs),
-    /// Forget a retired source, so that it no longer prevents pruning
+    /// Forget a retired source, so that it no longer prevents pruning or a change of broker
     #[command(after_help = FORGET_EXAMPLES, mut_arg("consumer", |arg| arg.required_unless_present("config").help("The consumer (default: the config file's)")))]
     Forget(ForgetArgs),
 }

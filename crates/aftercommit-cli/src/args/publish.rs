@@ -33,7 +33,7 @@ pub(crate) struct PublishArgs {
     /// The queue or topic; with --exchange, the routing key
     #[arg(long, value_name = "NAME", required_unless_present = "config")]
     pub(crate) to: Option<String>,
-    /// The exchange, on RabbitMQ or a queue file
+    /// The exchange, on RabbitMQ, PostgreSQL or a queue file
     #[arg(long, value_name = "NAME", requires = "to")]
     pub(crate) exchange: Option<String>,
     /// The field that identifies a message, as a JSON pointer such as /orderId. Consumers skip an id that they have seen

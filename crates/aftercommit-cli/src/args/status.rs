@@ -26,7 +26,7 @@ pub(crate) struct StatusArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StatusCommand {
-    /// Acknowledge the messages that the broker deleted before a consumer read them. The audit log keeps their offsets
+    /// Acknowledge possible losses: messages deleted before they were read, replaced sources and gaps in a mirror. The audit log keeps them
     #[command(after_help = EXAMPLES)]
     Acknowledge {
         /// The consumer

@@ -18,7 +18,7 @@ struct Options {
     /// The queue or topic that this consumer reads
     #[arg(long, value_name = "NAME", requires = "consumer", help_heading = HEADING)]
     source: Vec<String>,
-    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue
+    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue except on PostgreSQL
     #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage, help_heading = HEADING)]
     failures: Vec<FailureStorage>,
     /// A binding that the queue must have, as exchange and routing key (repeatable). On RabbitMQ, the broker URL needs `management`
