@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn read(page: &str) -> Result<String, String> {
-    println!("cargo::rerun-if-changed=../docs/{page}");
+    println!("cargo::rerun-if-changed=../../docs/{page}");
     fs::read_to_string(format!("../../docs/{page}")).map_err(|e| format!("failed to read docs/{page}: {e}"))
 }
 
