@@ -1,6 +1,7 @@
 //! A rolling upgrade from the previous release: its program and this one share a broker and a database with data.
 
 mod automatic_replays;
+mod under_load;
 
 use std::fs;
 use std::ops::Range;
@@ -19,7 +20,7 @@ const PREVIOUS_COMMIT: &str = "8a7c5ca8";
 
 /// The first use builds it, which takes several minutes.
 static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/build-release");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../xtask/build-previous");
     let built = Command::new(script).arg(PREVIOUS_COMMIT).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     String::from_utf8(built.stdout).unwrap().trim().to_owned()
