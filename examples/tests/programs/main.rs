@@ -1,6 +1,14 @@
 //! Runs the examples as a reader does: as processes, on each broker.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
+#[cfg(all(
+    feature = "kafka",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "postgres"
+))]
+mod checkout;
 mod process;
 mod scenarios;
 #[cfg(all(

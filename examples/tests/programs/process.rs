@@ -44,7 +44,7 @@ impl Project {
     pub(crate) fn command(&self, example: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(path(example));
         match example {
-            "consumer" | "getting-started" => command.env("BROKER_URL", &self.broker),
+            "checkout" | "consumer" | "getting-started" => command.env("BROKER_URL", &self.broker),
             "payment_provider" | "webhook" => &mut command,
             _ => command.args(["--broker", &self.broker]),
         };

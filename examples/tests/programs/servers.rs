@@ -167,7 +167,7 @@ impl Database {
         Self(name)
     }
 
-    fn execute(url: &str, sql: String) {
+    pub(crate) fn execute(url: &str, sql: String) {
         block_on(async {
             let db = PgConnection::connect(url).await;
             let mut db = db.expect("PostgreSQL is unavailable: run `cargo xtask services up`");
