@@ -2,10 +2,13 @@ name: CI
 
 on:
   push:
+    branches: ["**"]
   pull_request:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  # From the release workflow, for a version tag.
+  workflow_call:
 
 permissions:
   contents: read

@@ -37,7 +37,7 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         });
     }
     steps.deny();
-    steps.conda_tool("actionlint", &[".github/workflows/ci.yml"]);
+    steps.conda_tool("actionlint", &[".github/workflows/ci.yml", ".github/workflows/release.yml"]);
     steps.conda_tool(
         "biome",
         &[
