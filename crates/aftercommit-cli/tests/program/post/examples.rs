@@ -187,6 +187,14 @@ fn guide_shows_the_python_example() {
     assert!(guide.contains(helper.split_once("\n\n").unwrap().1));
 }
 
+#[test]
+fn readme_shows_the_python_example() {
+    let readme = include_str!("../../../../../README.md");
+    let route = readme.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
+    assert!(include_str!("../../../../../examples/python/app.py").contains(route));
+    assert!(readme.contains(include_str!("../../../../../examples/python/inventory.toml")));
+}
+
 /// Three applications, each with its sidecar. A frozen application's requests time out, and commit when it continues.
 fn keeps_one_effect_in_order(language: Language, broker: &str) {
     const ROUNDS: u32 = 12;
