@@ -313,7 +313,7 @@ impl BrokerMove {
         let mut after = 0;
         let mut moved = 0;
         loop {
-            let rows = failures.move_rows(&Scope::of(old), &Scope::of(new), after).await?;
+            let rows = failures.hand_over_rows(&Scope::of(old), &Scope::of(new), after).await?;
             let Some(last) = rows.last() else { return Ok(()) };
             after = *last;
             moved += rows.len();

@@ -21,6 +21,7 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 pub(crate) use self::database::Admin;
+use self::moving::NewSource;
 use super::placeholders::is_message;
 use crate::executor::{Row, list};
 
@@ -168,7 +169,11 @@ impl FailureAdmin for Admin {
     }
 
     async fn move_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
-        moving::next_batch(self, from, to, after).await
+        moving::next_batch(self, from, to, after, NewSource::MayHaveDelivered).await
+    }
+
+    async fn hand_over_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
+        moving::next_batch(self, from, to, after, NewSource::Unread).await
     }
 }
 

@@ -127,6 +127,12 @@ pub trait FailureAdmin: Send + Sync {
     async fn move_rows(&self, _from: &Scope, _to: &Scope, _after: i64) -> Result<Vec<i64>, StoreError> {
         Err(StoreError::new(Fault::Schema, "this store cannot move messages; implement `move_rows`"))
     }
+
+    /// As [`move_rows`](Self::move_rows), which is the default, to a source that has delivered no message yet. Nothing can have
+    /// overtaken the rows there, so their histories stay complete.
+    async fn hand_over_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
+        self.move_rows(from, to, after).await
+    }
 }
 
 /// The result of [`FailureAdmin::matches`].

@@ -19,11 +19,19 @@ const CALL: &str = "moving stored messages";
 const BATCH_ROWS: usize = 200;
 const BATCH_BYTES: u64 = 8 << 20;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum NewSource {
+    /// A newer message of a row's key may have been applied unnoticed, so the move is noted in the row's history.
+    MayHaveDelivered,
+    Unread,
+}
+
 pub(super) async fn next_batch(
     admin: &Admin,
     from: &Scope,
     to: &Scope,
     after: i64,
+    new_source: NewSource,
 ) -> Result<Vec<i64>, StoreError> {
     let [consumer, source] = [from.consumer.as_str(), &from.source].map(admin.0.dialect().text);
     let is_unmoved = format!("consumer_name || '' = {consumer} AND source = {source}");
@@ -42,7 +50,7 @@ pub(super) async fn next_batch(
             has_room
         });
         let selected = format!("id IN ({}) AND {is_unmoved}", list(rows::ids(&batch)));
-        let moved = move_rows(&mut *admin.0.executor().await?, from, to, &selected).await?;
+        let moved = move_rows(&mut *admin.0.executor().await?, from, to, &selected, new_source).await?;
         // Another run may have moved this batch.
         if !moved.is_empty() {
             return Ok(moved);
@@ -55,6 +63,7 @@ async fn move_rows(
     from: &Scope,
     to: &Scope,
     selected: &str,
+    new_source: NewSource,
 ) -> Result<Vec<i64>, StoreError> {
     let dialect @ Dialect { clock, text, for_update, .. } = db.dialect();
     let old_keys = lock_keys(db, selected).await?;
@@ -84,7 +93,7 @@ async fn move_rows(
         // If both sources delivered a message, each copy keeps its place and history, and the inbox deduplicates them.
         let record =
             if taken.contains(&record.fingerprint) { Record::new(to, record.message, None) } else { record };
-        update(dialect, row, to, &record)
+        update(dialect, row, to, &record, new_source)
     }));
     sql.push(delete_empty_keys(dialect, &old_keys, "true"));
     db.write(CALL, &sql.join("; "), &[]).await?;
@@ -103,7 +112,13 @@ fn record(row: &Row, from: &Scope, to: &Scope) -> Record {
     Record::new(to, message, id.filter(|_| is_derived))
 }
 
-fn update(dialect: &Dialect, row: &Row, to: &Scope, Record { fingerprint, .. }: &Record) -> String {
+fn update(
+    dialect: &Dialect,
+    row: &Row,
+    to: &Scope,
+    Record { fingerprint, .. }: &Record,
+    new_source: NewSource,
+) -> String {
     let id = row.count(0);
     let is_early = row.is_true(6);
     let was_early = row.is_true(7);
@@ -112,14 +127,12 @@ fn update(dialect: &Dialect, row: &Row, to: &Scope, Record { fingerprint, .. }: 
     let key_id = key.map_or_else(|| fingerprint.clone(), |key| to.key_id(&key).to_string());
     // A placeholder is found by its fingerprint.
     let fingerprint = if row.is_true(8) { row.string(1) } else { fingerprint.clone() };
-    let mut changes = vec![
-        format!(
-            "source = {}, fingerprint = {}, key_id = '{key_id}'",
-            (dialect.text)(&to.source),
-            (dialect.text)(&fingerprint)
-        ),
-        noted(dialect, "moved"),
-    ];
+    let mut changes = vec![format!(
+        "source = {}, fingerprint = {}, key_id = '{key_id}'",
+        (dialect.text)(&to.source),
+        (dialect.text)(&fingerprint)
+    )];
+    changes.extend((new_source == NewSource::MayHaveDelivered).then(|| noted(dialect, "moved")));
     // An aggregate's name may depend on the source, so an instance has to find the gap again.
     changes.extend(is_early.then(|| {
         format!("state = 'waiting', due_at = {}, sequence = 0, last_applied = NULL", dialect.clock.now)

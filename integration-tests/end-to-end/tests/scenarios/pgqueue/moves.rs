@@ -81,6 +81,8 @@ async fn move_to(new: &str) {
         instance.stop().await;
     }
     let last = Instance::start(shop.service(new).await).await;
+    let overtaken = shop.store.failure_admin().unwrap().overtaken(&Query::default(), 9).await.unwrap();
+    assert!(overtaken.is_empty(), "the dead letter has blocked its key throughout: {overtaken:?}");
     shop.run("DELETE FROM broken").await;
     StoredFailures::new(&shop.store)
         .unwrap()
