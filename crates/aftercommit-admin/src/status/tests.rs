@@ -141,7 +141,7 @@ fn blocked_messages_are_reported_with_their_blocker_and_its_command() {
     let mut facts = Facts::new();
     facts.blocked(3, 29);
     assert_eq!(facts.found(), []);
-    for (lacks_route, command) in [(false, "replay"), (true, "discard")] {
+    for (lacks_route, command) in [(false, "replay"), (true, "show")] {
         let mut facts = Facts::new();
         facts.blocked(3, 30).blocker.lacks_route = lacks_route;
         let finding = facts.status().findings.remove(0);

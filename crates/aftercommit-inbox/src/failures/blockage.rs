@@ -66,16 +66,16 @@ impl Blocker {
     #[must_use]
     pub const fn fix(&self) -> &'static str {
         if self.lacks_route {
-            "deploy a handler that routes or ignores its type, which runs it again by itself, or else discard it"
+            "deploy a handler that routes or ignores its type, which runs it again by itself; to lose it instead, write discard in place of show"
         } else {
             "fix its cause and replay it, or skip it by writing discard in place of replay"
         }
     }
 
-    /// The arguments of the `aftercommit` command that frees them. They need no quoting.
+    /// The arguments of the `aftercommit` command that frees them, or shows the message if only a deploy can. They need no quoting.
     #[must_use]
     pub fn command(&self) -> String {
-        let action = if self.lacks_route { "discard" } else { "replay" };
+        let action = if self.lacks_route { "show" } else { "replay" };
         let state = if self.is_dead { "" } else { " --state retrying" };
         format!("dlq {action}{state} --position {}", self.position)
     }

@@ -292,7 +292,7 @@ async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(databas
 async fn blocked_messages_are_counted_behind_their_blocker<S: Store>(database: &Database<S>) {
     let late = RetryPolicy::new([Duration::from_hours(1)]).unwrap();
     let cases = [
-        (late.clone().blocking_dead_letters(), (4, 2, "a-1", 3, true), "dlq discard --position"),
+        (late.clone().blocking_dead_letters(), (4, 2, "a-1", 3, true), "dlq show --position"),
         (late.blocking_keys(), (1, 1, "b-1", 1, false), "dlq replay --state retrying --position"),
     ];
     for (retry, expected, command) in cases {
