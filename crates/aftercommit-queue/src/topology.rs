@@ -29,7 +29,7 @@ pub fn dead_letter(subscription: &Subscription) -> Destination {
 /// Reports what threatens the delivery guarantee.
 #[must_use]
 pub fn findings(subscription: &Subscription, found: &Inspection) -> Vec<Finding> {
-    let declare = "declare the subscription";
+    let declare = "declare the subscription, as a consumer does at startup by default";
     let mut findings = Vec::new();
     let source = format!("queue {}", subscription.source);
     if !found.source {

@@ -43,7 +43,7 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
 
 fn no_relay(relays: &[KnownRelay]) -> Option<Finding> {
     let last_seen = relays.iter().map(|it| it.seen_at).max()?;
-    let fix = "start one; if this outbox is retired, forget its relays";
+    let fix = "start one, unless a change of broker is in progress, during which relays wait; if this outbox is retired, forget its relays";
     let finding = Finding::of_outbox(Kind::NoRelay, "no relay is running".to_owned(), fix);
     relays
         .iter()

@@ -239,7 +239,10 @@ async fn begin(
         History::Log(log) if record.skips_history => skip_history(store, broker, subscription, log).await?,
         History::Log(log) => {
             record.first_messages = log.partitions.iter().map(|it| (it.name.clone(), it.first)).collect();
-            log_history(subscription, &log);
+            // After a change of broker, the consumer is not new: it continues where its queue ended.
+            if record.original_source.is_none() {
+                log_history(subscription, &log);
+            }
         }
         History::Unknown(reason) if !record.skips_history => {
             tracing::info!(

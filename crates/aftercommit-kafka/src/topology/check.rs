@@ -116,7 +116,7 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
 }
 
 fn missing(topic: &str, lost: &str) -> Finding {
-    let fix = "declare the subscription, or create the topic with your own tooling";
+    let fix = "declare the subscription, as a consumer does at startup by default, or create the topic with your own tooling";
     Finding::refuse(place(topic), format!("the topic does not exist: {lost}"), fix)
 }
 

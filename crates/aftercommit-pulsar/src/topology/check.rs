@@ -9,7 +9,7 @@ use super::{Location, Names, backlog, findings, names};
 use crate::config::{Config, SubscriptionType};
 use crate::message::with_max_jitter;
 
-const DECLARE: &str = "declare the subscription, or create it with your provisioning tools";
+const DECLARE: &str = "declare the subscription, as a consumer does at startup by default, or create it with your provisioning tools";
 
 pub(crate) async fn check(
     config: &Config,

@@ -153,7 +153,7 @@ fn missing(
         Err(error) if reply_code(&error) == Some(code::NOT_FOUND) => Ok(Some(Finding::refuse(
             place,
             format!("it is missing ({}): {consequence}", reason(&error)),
-            "declare the subscription, or create it with your provisioning tools",
+            "declare the subscription, as a consumer does at startup by default, or create it with your provisioning tools",
         ))),
         // Since RabbitMQ 4.2.6 a passive declare needs a permission that consuming does not.
         Err(error) if reply_code(&error) == Some(code::ACCESS_REFUSED) => Ok(Some(Finding::unchecked(
