@@ -41,7 +41,7 @@ impl Checkouts {
     /// in it must be the row's.
     fn with_history(&self, orders: &Range<u32>, history: &str) -> usize {
         let state = history.rsplit(", ").find(|step| *step != "refund").unwrap();
-        let events = "SELECT string_agg(coalesce(convert_from(payload, 'UTF8')::json ->> 'state', 'refund'), ', ' ORDER BY id)
+        let events = "SELECT string_agg(coalesce(convert_from(payload, 'UTF8')::json ->> 'state', 'refund'), ', ' ORDER BY position)
             FROM outbox_events
             WHERE aggregate_id = order_id::text AND event_type IN ('checkout.state_changed', 'refund.requested')";
         let Range { start, end } = orders;

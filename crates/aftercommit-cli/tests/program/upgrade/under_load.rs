@@ -12,10 +12,10 @@ use crate::database::Database;
 use crate::run::Home;
 use crate::service::{Service, query, until};
 
-const KEYS: u32 = 8;
+const KEYS: u32 = 5;
 
-/// The producer keeps this many events between the outbox and the consumers.
-const BACKLOG: u32 = 200;
+/// The producer keeps this many events unapplied, apart from those of a failing key.
+const BACKLOG: u32 = 100;
 
 /// Every 97th call fails and is retried. The ledger has no unique key, which would hide a broken inbox.
 const SCHEMA: &str = "CREATE TABLE failing_keys (key text); CREATE SEQUENCE calls;
@@ -67,7 +67,8 @@ fn configure(deployment: &Deployment<'_>, release: Release) {
 /// Appends the next event of each key until it is stopped. Returns the number of events for each key.
 fn produce(deployment: &Deployment<'_>, is_stopped: &AtomicBool) -> u32 {
     let route = if deployment.has_exchanges() { "'events', 'order'" } else { "'orders', ''" };
-    let received = "(SELECT FROM ledger UNION ALL SELECT FROM inbox_failures) AS received";
+    let applied_or_blocked = "(SELECT FROM ledger UNION ALL
+        SELECT FROM inbox_failures JOIN failing_keys ON message_id LIKE key || '-%') AS events";
     let mut number = 0;
     while !is_stopped.load(Ordering::Relaxed) {
         number += 1;
@@ -79,7 +80,8 @@ fn produce(deployment: &Deployment<'_>, is_stopped: &AtomicBool) -> u32 {
         );
         query(deployment.database, &append);
         until("room in the backlog", || {
-            is_stopped.load(Ordering::Relaxed) || deployment.count(received) + BACKLOG > number * KEYS
+            is_stopped.load(Ordering::Relaxed)
+                || deployment.count(applied_or_blocked) + BACKLOG > number * KEYS
         });
     }
     number
