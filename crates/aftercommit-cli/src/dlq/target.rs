@@ -47,11 +47,11 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    /// The config file, unless `--consumer` names another consumer, for which the file only gives the URLs.
+    /// The config file, unless `--consumer` is not its stored name. The file then only gives the URLs, and the record the rest.
     fn own_config(&self) -> Option<&Config> {
         let config = self.config.as_ref()?;
-        let names = [config.first().consumer.as_str(), config.first().name().as_str()];
-        self.args.consumer.as_deref().is_none_or(|consumer| names.contains(&consumer)).then_some(config)
+        let stored_name = config.first().consumer.as_str();
+        self.args.consumer.as_deref().is_none_or(|consumer| consumer == stored_name).then_some(config)
     }
 
     fn choose_storage(&self) -> Result<FailureStorage, CommandError> {
@@ -82,8 +82,8 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn consumer(&self) -> Option<&str> {
-        let stored_name = self.own_config().map(|config| config.first().consumer.as_str());
-        stored_name.or_else(|| self.name(self.args.consumer.as_deref(), |record| &record.consumer))
+        let name = self.name(self.args.consumer.as_deref(), |record| &record.consumer);
+        name.or_else(|| Some(self.config.as_ref()?.first().consumer.as_str()))
     }
 
     pub(super) fn source(&self) -> Option<&str> {
