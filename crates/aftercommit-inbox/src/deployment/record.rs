@@ -58,6 +58,8 @@ pub struct Deployment {
     pub(super) original_source: Option<String>,
     /// The last known [identity](aftercommit_core::SourceState::Identified) of its source.
     pub(crate) source_id: Option<String>,
+    /// Whether its source gives each message to only one consumer. `None` until the broker has been asked.
+    pub(super) is_queue: Option<bool>,
     /// Exchanges and keys.
     pub(super) bindings: Vec<(String, String)>,
     pub(super) stores_failures: bool,

@@ -103,6 +103,7 @@ impl Startup {
                 Some(history) => Ok(history),
                 None => broker.history(subscription).await,
             };
+            now.is_queue = is_queue(&history);
             now.skips_history &= subscription.starts_at_new_messages;
             begin(store, broker, subscription, history, &mut now).await?;
         }
@@ -121,8 +122,12 @@ impl Startup {
             tracing::warn!("{warning}");
         }
         let others = changes::others_on_source(records, &now);
+        let is_shared = !others.is_empty();
+        if is_shared && now.is_queue.is_none() {
+            now.is_queue = is_queue(&broker.history(subscription).await);
+        }
         // In a log, each consumer has a position of its own.
-        if !others.is_empty() && matches!(broker.history(subscription).await, Ok(History::None)) {
+        if is_shared && now.is_queue == Some(true) {
             tracing::warn!("{}", changes::shared_queue(subscription.name().as_str(), &now.source, &others));
         }
         if now != *before {
@@ -161,6 +166,7 @@ fn started(
         first_messages: before.first_messages.clone(),
         earlier_ids: before.earlier_ids.clone(),
         source_id: before.source_id.clone(),
+        is_queue: before.is_queue,
         original_source: before.original_source.clone(),
         consumer_sources: before.consumer_sources.clone(),
         retention: details.retention,
@@ -187,6 +193,10 @@ fn started(
         now.earlier_ids.insert(before.ids.clone());
     }
     now
+}
+
+fn is_queue(history: &Result<History, BrokerError>) -> Option<bool> {
+    history.as_ref().ok().map(|history| matches!(history, History::None))
 }
 
 /// Databases store the result, so it must not change.
