@@ -334,7 +334,7 @@ impl<S: InboxStore> Consumer<S> {
         self.shutdown_timeout(time)
     }
 
-    /// How often the broker's topology is checked while running. Default: 60 s.
+    /// How often the broker's topology is checked while running. A problem is checked again after at most 5 s. Default: 60 s.
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
         self.settings.check_every = time;

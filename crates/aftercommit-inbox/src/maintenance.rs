@@ -31,6 +31,9 @@ use crate::metrics::Metrics;
 use crate::retention::{Intake, ProgressStore, Retention, RetentionStore};
 use crate::settings::Settings;
 
+/// The interval between checks of the source or the topology while it has a problem.
+const SHORT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Gives all subscriptions of a store the same instants for their periodic queries, so that the store can combine them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ticks(pub(crate) Arc<OnceLock<Instant>>);

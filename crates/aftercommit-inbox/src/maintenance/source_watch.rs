@@ -8,14 +8,11 @@ use aftercommit_core::source::LossRecorder as _;
 use aftercommit_core::{SourceState, StoreError, chain, inert, unless_inaccessible};
 use tokio::time::{Instant, timeout};
 
-use super::{Maintenance, pause};
+use super::{Maintenance, SHORT_INTERVAL, pause};
 use crate::consumer::losses::Recorder;
 use crate::deployment::{Deployment, DeploymentStore};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The interval between checks while the source is missing or cannot be read.
-const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a source stays missing before it is declared. An operator may be recreating it with other settings. The relays of other
 /// databases must also see the gap, and they check every 15 s by default.
@@ -58,9 +55,9 @@ impl SourceWatch<'_> {
         let state = timeout(TIMEOUT, broker.source_state(subscription)).await;
         match state.unwrap_or(Ok(SourceState::Unknown)) {
             Ok(SourceState::Missing) => self.on_missing().await,
-            Ok(SourceState::Present) => self.on_present().await,
+            Ok(SourceState::Present) => self.on_present(),
             Ok(SourceState::Identified(id)) => {
-                self.on_present().await;
+                self.on_present();
                 if let Err(error) = self.compare(id).await {
                     tracing::debug!(error = %inert(chain(&error)), "failed to record the source's identity");
                 }
@@ -93,14 +90,9 @@ impl SourceWatch<'_> {
         }
     }
 
-    async fn on_present(&mut self) {
+    fn on_present(&mut self) {
         self.declare_error = None;
-        if self.missing_since.take().is_some() {
-            // Its last result may be that the source is missing.
-            if let Err(error) = self.context.check_topology().await {
-                tracing::debug!(error = %inert(chain(&error)), "failed to check the topology");
-            }
-        }
+        self.missing_since = None;
     }
 
     /// Compares with the database before it reports, because another instance may have done so and an operator acknowledged that.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, BrokerError, Concern, Finding, Severity, Signal, Subscription, inert};
 
-use super::Maintenance;
+use super::{Maintenance, SHORT_INTERVAL};
 use crate::panic::lock;
 
 /// The timeout of one topology check.
@@ -63,11 +63,18 @@ impl Maintenance {
     /// Repeats the topology check, since a binding may be deleted at any time. A refusal is logged and makes the consumer
     /// not ready. Consumption continues, because messages that still arrive are handled correctly.
     pub(super) async fn recheck_topology(self: Arc<Self>) {
-        let Self { subscription, settings, health, .. } = &*self;
+        let Self { broker, subscription, settings, health, topology, .. } = &*self;
+        let usual = settings.check_every;
+        let interval = || if topology.signal.is_up() { usual } else { usual.min(SHORT_INTERVAL) };
         let mut last_error = None;
-        while health.stop.run_until_cancelled(tokio::time::sleep(settings.check_every)).await.is_some() {
-            match self.check_topology().await {
-                Ok(()) => last_error = None,
+        while health.stop.run_until_cancelled(tokio::time::sleep(interval())).await.is_some() {
+            match topology.run(&**broker, subscription).await {
+                Ok(refused) => {
+                    last_error = None;
+                    for finding in refused {
+                        tracing::error!(consumer = %subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
+                    }
+                }
                 // The source's health already reports an unreachable broker.
                 Err(error) => {
                     if last_error.replace(error.to_string()) != last_error {
@@ -76,12 +83,5 @@ impl Maintenance {
                 }
             }
         }
-    }
-
-    pub(super) async fn check_topology(&self) -> Result<(), BrokerError> {
-        for finding in self.topology.run(&*self.broker, &self.subscription).await? {
-            tracing::error!(consumer = %self.subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
-        }
-        Ok(())
     }
 }
