@@ -93,6 +93,8 @@ const fn is_attempt(step: Step) -> bool {
 fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) -> bool {
     message.steps.count(Step::is_failure) > message.steps.count(is_attempt)
         || message.steps.after(is_attempt).iter().any(|entry| entry.step.is_failure())
+        // The server ends a transaction that was idle for too long, such as one that a freeze interrupted before a slow call.
+        || message.steps.after(is_attempt).iter().any(|entry| entry.step == Step::WriteLost { timed_out: true })
         // Repeated connection losses are a failure, and an unanswered count is repeated.
         || view.had(&[Fault::LossyDatabase], view.ago(super::RECOVERY_TIME))
         || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())

@@ -173,7 +173,11 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
     let is_tracked = match instance.settings.blocking {
         _ if view.key(number).is_none() || message.row != Some(State::Dead) => true,
         Blocking::DeadLetters => true,
-        Blocking::Retries => message.is_provisional,
+        // Any other dead letter has let the later messages of its key pass unrecorded.
+        Blocking::Retries => {
+            message.is_provisional
+                && message.steps.count(Step::is_dead_letter) == message.provisional_dead_letters
+        }
         Blocking::Nothing => {
             let is_other_dead = |other: &usize| *other != number && view.key(*other) == view.key(number);
             message.steps.count(|step| step == Step::Provisional) == attempts

@@ -6,6 +6,7 @@ use super::quiet::is_quiet;
 use super::view::{Entry, InstanceView, View};
 use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
+use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
 use crate::scenario::traffic::Behaviour;
 
@@ -70,7 +71,11 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
             "consumer" => broker || database || had(&[Fault::Pause], recently),
             "handler" => had(&[Fault::ReportedOutage], until_success) || database,
             "topology" => had(&[Fault::SourceDeleted], recently),
-            "prefetch" => !view.pending.is_empty() || view.applied_at.last() >= Some(&recently),
+            "prefetch" => {
+                !view.pending.is_empty()
+                    || view.applied_at.last() >= Some(&recently)
+                    || has_delayed_copy(view, instance)
+            }
             // Only a success tells bad messages from an outage. It is shared unless its instance stops or loses the database first.
             "circuit breaker" => {
                 let outages = view.faults_since(
@@ -91,6 +96,16 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
             }
             _ => false,
         }
+}
+
+/// Whether a second copy of a message may still wait for its retry. It does so even if the first has been applied.
+fn has_delayed_copy(view: &View<'_>, instance: &InstanceView) -> bool {
+    let is_copied = |number: usize| view.messages[number].steps.has(|step| matches!(step, Step::Copied(_)));
+    instance
+        .steps
+        .since(view.ago(MAX_HELD))
+        .iter()
+        .any(|it| it.step == Step::Returned && is_copied(it.number))
 }
 
 /// The first call among the messages that committed with this one. A slow transaction says nothing about the time at which it ends.
