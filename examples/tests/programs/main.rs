@@ -1,31 +1,13 @@
 //! Runs the examples as a reader does: as processes, on each broker.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
-#[cfg(all(
-    feature = "kafka",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "postgres"
-))]
+#[cfg(feature = "servers")]
 mod checkout;
 mod process;
 mod scenarios;
-#[cfg(all(
-    feature = "kafka",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "postgres"
-))]
+#[cfg(feature = "servers")]
 mod servers;
-#[cfg(all(
-    feature = "kafka",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "postgres"
-))]
+#[cfg(feature = "servers")]
 mod standalone;
 
 use process::Project;
@@ -73,13 +55,7 @@ fn unknown_scheme_is_named() {
     assert!(error.contains("unsupported broker URL scheme \"amqq\""), "{error}");
 }
 
-#[cfg(not(all(
-    feature = "kafka",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "postgres"
-)))]
+#[cfg(not(feature = "servers"))]
 #[test]
 fn server_features_are_enabled() {
     panic!("this build lacks the server features: run `cargo xtask test -p aftercommit-examples`");

@@ -55,9 +55,18 @@ impl Deployment<'_> {
         self.broker.starts_with("amqp:") || self.broker.starts_with("sqlqueue:")
     }
 
+    fn bindings(&self) -> &'static str {
+        if self.has_exchanges() { "['events/order']" } else { "[]" }
+    }
+
+    /// The `destination` and `routing_key` of an outbox row, as SQL.
+    fn route(&self) -> &'static str {
+        if self.has_exchanges() { "'events', 'order'" } else { "'orders', ''" }
+    }
+
     /// Each release records its name with the rows that it applies. Only the current one handles refunds.
     fn write_config(&self, release: Release) {
-        let bindings = if self.has_exchanges() { r#"["events/order"]"# } else { "[]" };
+        let bindings = self.bindings();
         let mut config = format!(
             "consumer = 'ledger'\nsource = 'orders'\nbindings = {bindings}\nid = '/id'\n\
              retry = ['10s', '1m']\nretention = '7d'\n"
@@ -105,7 +114,7 @@ impl Deployment<'_> {
     }
 
     fn append_to_outbox(&self, ids: Range<u32>) {
-        let route = if self.has_exchanges() { "'events', 'order'" } else { "'orders', ''" };
+        let route = self.route();
         let bytes = match self.database.split_once(':').unwrap().0 {
             "sqlite" => "blob",
             "mysql" => "binary",

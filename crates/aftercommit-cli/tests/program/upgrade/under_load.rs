@@ -44,17 +44,8 @@ impl Instance {
     }
 }
 
-/// Stops the producer, also when an assertion fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 fn configure(deployment: &Deployment<'_>, release: Release) {
-    let bindings = if deployment.has_exchanges() { "['events/order']" } else { "[]" };
+    let bindings = deployment.bindings();
     let config = format!(
         "consumer = 'ledger'\nsource = 'orders'\nbindings = {bindings}\nkey = '/key'\n\
          failures = 'database'\nblocking_dead_letters = true\nretry = ['200ms', '200ms', '200ms', '200ms']\n\
@@ -66,7 +57,7 @@ fn configure(deployment: &Deployment<'_>, release: Release) {
 
 /// Appends the next event of each key until it is stopped. Returns the number of events for each key.
 fn produce(deployment: &Deployment<'_>, is_stopped: &AtomicBool) -> u32 {
-    let route = if deployment.has_exchanges() { "'events', 'order'" } else { "'orders', ''" };
+    let route = deployment.route();
     let applied_or_blocked = "(SELECT FROM ledger UNION ALL
         SELECT FROM inbox_failures JOIN failing_keys ON message_id LIKE key || '-%') AS events";
     let mut number = 0;
@@ -113,7 +104,8 @@ fn keeps_one_effect_in_order(broker: &str) {
     let is_stopped = AtomicBool::new(false);
     let events_per_key = std::thread::scope(|scope| {
         let producer = scope.spawn(|| produce(&deployment, &is_stopped));
-        let stop_producer = StopOnDrop(&is_stopped);
+        // The scope would otherwise wait for the producer after a failed assertion.
+        let stop_producer = scopeguard::guard((), |()| is_stopped.store(true, Ordering::Relaxed));
         fail_key(&deployment, &mut instances[0], KEYS as usize);
         deployment.run(Current, "migrate");
         // Each step takes over the failures that the instances before it stored.
