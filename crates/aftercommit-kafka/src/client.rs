@@ -1,6 +1,7 @@
 //! The librdkafka settings that all clients share.
 
 pub(crate) mod context;
+pub(crate) mod coordinator;
 pub(crate) mod link;
 pub(crate) mod topic_ids;
 

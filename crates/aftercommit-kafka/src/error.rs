@@ -32,6 +32,7 @@ pub(crate) const fn kind(code: Code) -> Kind {
         | Code::RequestTimedOut
         | Code::NetworkException
         | Code::BrokerNotAvailable
+        | Code::NotCoordinator
         | Code::CoordinatorLoadInProgress
         | Code::CoordinatorNotAvailable => Kind::Unreachable,
         Code::Authentication

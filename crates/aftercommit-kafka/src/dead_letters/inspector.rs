@@ -10,6 +10,7 @@ use rdkafka::{Message as _, Offset, TopicPartitionList};
 
 use crate::client::base;
 use crate::client::context::ClientEvents;
+use crate::client::coordinator::committed_offsets;
 use crate::config::Config;
 use crate::error::{Kind, broker_error, code, config_error, kind};
 
@@ -75,7 +76,7 @@ impl Inspector {
         self.request("read the committed offset", |client| {
             let mut list = TopicPartitionList::new();
             list.add_partition(&self.topic, partition);
-            let list = client.committed_offsets(list, self.timeout)?;
+            let list = committed_offsets(client, &list, self.timeout)?;
             let Some(entry) = list.find_partition(&self.topic, partition) else { return Ok(None) };
             entry.error()?;
             Ok(entry.offset().to_raw().filter(|offset| (stored.start..=stored.end).contains(offset)))

@@ -7,6 +7,7 @@ use super::*;
 fn error_codes_are_classified_alike_in_every_error_variant() {
     for (code, kind) in [
         (Code::AllBrokersDown, Kind::Unreachable),
+        (Code::NotCoordinator, Kind::Unreachable),
         (Code::Authentication, Kind::Denied),
         (Code::UnknownTopicId, Kind::Topology),
         (Code::Fatal, Kind::Other),

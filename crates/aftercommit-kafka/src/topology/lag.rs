@@ -13,6 +13,7 @@ use super::inspect::{describe, place, require};
 use super::retries::former;
 use super::{check_names, group};
 use crate::client::context::ClientEvents;
+use crate::client::coordinator::committed_offsets;
 use crate::client::link::with_link;
 use crate::client::{base, drop_in_background};
 use crate::config::Config;
@@ -89,7 +90,7 @@ pub(super) fn read_partitions(
         partitions().try_for_each(|(topic, number)| list.add_partition_offset(topic, number, offset))?;
         KafkaResult::Ok(list)
     };
-    let committed = client.committed_offsets(all_at(Offset::Invalid)?, timeout)?;
+    let committed = committed_offsets(client, &all_at(Offset::Invalid)?, timeout)?;
     let first = client.offsets_for_times(all_at(Offset::Beginning)?, timeout)?;
     let end = client.offsets_for_times(all_at(Offset::End)?, timeout)?;
     let position = |(topic, number): (&String, i32)| {

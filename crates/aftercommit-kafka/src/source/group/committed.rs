@@ -11,6 +11,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::commits::Uncommitted;
 use crate::client::base;
 use crate::client::context::ClientEvents;
+use crate::client::coordinator::committed_offsets;
 use crate::error::reason;
 use crate::source::buffer::DeliveryBuffer;
 use crate::source::partition::reservation::reserved;
@@ -84,7 +85,7 @@ fn fetch(
         .set("enable.auto.commit", "false")
         .create_with_context(ClientEvents::new(&settings.config))?;
     client.context().authenticate(|timeout| drop(client.poll(timeout)));
-    on_result(client.committed_offsets(settings.topics.list(partitions), timeout));
+    on_result(committed_offsets(&client, &settings.topics.list(partitions), timeout));
     Ok(())
 }
 

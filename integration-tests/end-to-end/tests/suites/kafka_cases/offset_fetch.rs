@@ -1,5 +1,5 @@
-//! The coordinator moves or restarts, or the connection drops, while a member fetches the committed offsets of new
-//! partitions. librdkafka does not retry, and would never read those partitions.
+//! The coordinator moves or restarts, or the connection drops, while a client fetches committed offsets. librdkafka does
+//! not retry, so a member would never read its new partitions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_kafka::Assignor;
 use test_support::broker::{ack_each, take};
+use test_support::kafka::server::with_long_timeouts;
 
-use super::fixture::{Setup, config_at, ids};
+use super::fixture::{Setup, broker, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
 trials! { "offset_fetch":
     refused_offset_fetch_is_retried_range = refused_fetch(Assignor::Range),
     refused_offset_fetch_is_retried_cooperative = refused_fetch(Assignor::CooperativeSticky),
+    lag_is_read_after_a_refused_offset_fetch = refused_lag_fetch(),
     offset_fetch_lost_during_a_rebalance_is_retried_range = lost_fetch(Assignor::Range),
     offset_fetch_lost_during_a_rebalance_is_retried_cooperative = lost_fetch(Assignor::CooperativeSticky),
 }
@@ -30,6 +32,17 @@ async fn refused_fetch(assignor: Assignor) -> TestResult {
     assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     setup.until_no_lag().await;
     source.close().await?;
+    Ok(())
+}
+
+async fn refused_lag_fetch() -> TestResult {
+    let setup = Setup::new(1).await?;
+    let fault = FetchFault::with(Mode::NotCoordinator);
+    let proxy = KafkaProxy::start(setup.server.listener()?, fault.clone()).await?;
+    setup.send(0, ids(0..5)).await?;
+    let broker = broker(with_long_timeouts(config_at(&proxy.bootstrap()))).await?;
+    assert_eq!(broker.lag(&setup.subscription()).await?, Some(5));
+    assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     Ok(())
 }
 
