@@ -1,10 +1,9 @@
 //! `consumer … SOURCE SEAM`: a consumer from RabbitMQ or Kafka that kills itself at a seam of [`script`], or never with
 //! `none`.
 //!
-//! It never exits normally. From Kafka it reads records without ids, slowly.
+//! It never exits normally. From Kafka it reads records without ids.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
@@ -26,6 +25,7 @@ fn script(name: &str) -> Script {
         "after-commit" => (Seam::Commit, Side::After),
         "after-ack" => (Seam::Ack, Side::After),
         "after-publish" => return Script::record().at(Seam::Publish, Side::After, 0, Fault::Crash),
+        "after-300-commits" => return Script::record().at(Seam::Commit, Side::After, 299, Fault::Crash),
         other => panic!("no such seam: {other}"),
     };
     Script::record().at(seam, side, 1, Fault::Crash)
@@ -65,8 +65,6 @@ impl Handler<FaultyStore<PgInbox>> for TestHandler {
         let mut id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned();
         if id.starts_with("position:") {
             id = String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()).into_owned();
-            // The first record keeps the committed offset behind those that are applied meanwhile.
-            tokio::time::sleep(Duration::from_millis(if id == "m000" { 5000 } else { 5 })).await;
         }
         effect(db, &id, "").await?;
         if id == "bad" {

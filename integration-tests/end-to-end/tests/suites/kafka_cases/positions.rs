@@ -1,5 +1,7 @@
 //! Records without ids, identified by their position.
 
+use std::os::unix::process::ExitStatusExt as _;
+
 use aftercommit_core::{IdPolicy, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, shut_down};
@@ -28,21 +30,23 @@ async fn each_of_2000_records_is_applied_once_despite_a_kill() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     try_join_all(ids(0..2000).into_iter().map(|body| setup.publish(Message::new(body)))).await?;
     let url = format!("kafka://{}?session_timeout=4000", setup.server.bootstrap());
-    let mut command = Command::new(env!("CARGO_BIN_EXE_crash_process"));
-    command
-        .args(["consumer", &database.url(), database.schema(), &url, &setup.topic, "none"])
-        .kill_on_drop(true);
+    let spawn = |seam: &str| {
+        Command::new(env!("CARGO_BIN_EXE_crash_process"))
+            .args(["consumer", &database.url(), database.schema(), &url, &setup.topic, seam])
+            .kill_on_drop(true)
+            .spawn()
+    };
 
-    let mut first = command.spawn()?;
-    until_effects(&database, 300).await;
-    first.kill().await?;
-    let (applied, committed) = (database.effects().await.len(), setup.committed().await?[&0]);
+    let status = tokio::time::timeout(TIMEOUT, spawn("after-300-commits")?.wait()).await??;
+    assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
+    let applied = database.effects().await.len();
+    let committed = setup.committed().await?.get(&0).copied().unwrap_or(0);
     assert!(
         applied < 2000 && committed < applied.try_into()?,
         "{applied} applied, {committed} committed: nothing would be repeated"
     );
 
-    let _second = command.spawn()?;
+    let _second = spawn("none")?;
     setup.until_no_lag().await;
     database.expect_one_effect_each(&ids(0..2000), TIMEOUT).await;
     database.drop_schema().await;
