@@ -7,12 +7,13 @@ use aftercommit_core::{Failure, Fault, MessageId};
 use aftercommit_inbox::{Deduplicator, InboxStore as _, OnceError, Session as _};
 use aftercommit_sql::MySqlInboxOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
+use test_support::until::{TIMEOUT, until_eq};
 
 use super::{
     LOCK_SECOND_PARENT, claimed, claimed_ahead, commit, deadlock, expect_claimable_after_rollback,
     expect_nothing_committed, migrated, run, store_of,
 };
-use crate::database::billing;
+use crate::database::{billing, is_held};
 use crate::sandbox::mysql::{Sandbox, store_with};
 
 on_both_servers!(
@@ -215,6 +216,14 @@ async fn server_releases_the_claim_of_an_idle_transaction(sandbox: &Sandbox) {
     let mut idle = claimed(&short_timeout, "0").await;
     commit(&mut idle, "0").await.unwrap();
     let mut frozen = claimed(&short_timeout, "1").await;
+    // A claim waits for only a second, which may end before the idle timeout does.
+    let is_claim_held = async || {
+        let mut session = store.open().await.unwrap();
+        let claim = session.begin_and_claim(&billing(), &[&MessageId::new("1").unwrap()]).await;
+        session.rollback().await.unwrap();
+        claim.is_err_and(|error| is_held(&error))
+    };
+    until_eq("the server ends the idle transaction", TIMEOUT, is_claim_held, false).await;
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
     assert_eq!(commit(&mut frozen, "1").await.unwrap_err().fault(), Fault::Unknown);
     let is_recorded = idle.has_records(&billing(), &[&MessageId::new("1").unwrap()]).await;
