@@ -1,6 +1,6 @@
 # The `aftercommit` program with every broker and database. From the repository's root:
 #   docker build -f docker/Dockerfile -t aftercommit .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends protobuf-compiler
 ARG FEATURES=full,kafka-oauth,pulsar-oauth
 WORKDIR /source

@@ -24,7 +24,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # --init reaps the servers that tests kill, the disk tests need --privileged to mount a file system, and tests
       # keep their data and some programs in /dev/shm when 8 GiB are free.
       options: --init --privileged --tmpfs /dev/shm:exec,size=9g
@@ -76,7 +76,7 @@ jobs:
           - { shard: rocketmq, rocketmq: 5.5.1, filters: rocketmq/ }
           - { shard: scenarios, rocketmq: 5.5.1, filters: rocketmq/ rocketmq_cases }
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --tmpfs /dev/shm:exec,size=9g
     env:
       AFTERCOMMIT_ROCKETMQ_VERSION: ${{ matrix.rocketmq }}

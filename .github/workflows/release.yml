@@ -33,7 +33,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: |
@@ -69,7 +69,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
-      - run: brew install openssl@3 pkgconf protobuf && rustup default 1.95
+      - run: brew install openssl@3 pkgconf protobuf && rustup default 1.100
       - run: xtask/release/build
       - run: xtask/release/check target/distrib/*.tar.gz
       - uses: actions/upload-artifact@v5
@@ -106,7 +106,7 @@ jobs:
     needs: [tests, linux-without-rust, macos, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: apt-get update && apt-get install -y --no-install-recommends protobuf-compiler

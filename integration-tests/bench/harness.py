@@ -14,16 +14,16 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import urlsplit
 
 import psycopg
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-Database: TypeAlias = psycopg.Connection[tuple[Any, ...]]
+type Database = psycopg.Connection[tuple[Any, ...]]
 # The figures of one side in one round, by name.
-Run: TypeAlias = dict[str, float]
+type Run = dict[str, float]
 
 RATE_UNIT = "1/s"
 TIMEOUT_SECONDS = 900

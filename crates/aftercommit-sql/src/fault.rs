@@ -29,8 +29,8 @@ pub(crate) fn classify_chain(
     let mut next = Some(error);
     while let Some(error) = next {
         let driver = (error.downcast_ref::<sqlx::Error>())
-            .or_else(|| error.downcast_ref().map(Box::as_ref))
-            .or_else(|| error.downcast_ref().map(Arc::as_ref));
+            .or_else(|| error.downcast_ref::<Box<sqlx::Error>>().map(Box::as_ref))
+            .or_else(|| error.downcast_ref::<Arc<sqlx::Error>>().map(Arc::as_ref));
         // A transparent wrapper hides the `sqlx::Error`, but not this source of it.
         let returned = error.downcast_ref::<Box<dyn DatabaseError>>();
         if let Some(fault) = driver.and_then(of_driver).or_else(|| classify(&**returned?)) {

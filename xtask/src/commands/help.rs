@@ -112,7 +112,7 @@ Environment:
   AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL (with AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL), AFTERCOMMIT_KAFKA_URL,
   AFTERCOMMIT_MYSQL_URL, AFTERCOMMIT_MARIADB_URL, AFTERCOMMIT_PULSAR_URL, AFTERCOMMIT_ROCKETMQ_URL
                             set: tests use that server, and none is started for it
-  AFTERCOMMIT_PYTHON        a Python with pika and confluent_kafka (/usr/bin/python3)";
+  AFTERCOMMIT_PYTHON        a Python of the version in .python-version, with pip (python3)";
 
 pub(crate) fn print() -> bool {
     println!("cargo xtask COMMAND\n");

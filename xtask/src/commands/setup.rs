@@ -62,7 +62,8 @@ pub(crate) fn progress(text: &str) {
 
 /// Downloads what is not available as a package, and prints the server versions.
 pub(crate) fn fetch(full: bool) -> Result<()> {
-    python::fetch_pulsar_client(&progress)?;
+    progress("installing the Python clients that are missing");
+    python::with_clients()?;
     services::in_parallel(services::ALL, |service| {
         service.finish_install(&|progress| println!("setup: {}: {progress}", service.name()))
     })?;
@@ -103,17 +104,6 @@ fn missing(full: bool) -> Vec<Need> {
         need("Prometheus and promtool", &["prometheus"], on_path("prometheus") && on_path("promtool")),
         need("Node.js and npm", &["nodejs", "npm"], on_path("node") && on_path("npm")),
         need("PgBouncer", &["pgbouncer"], services::postgres::Pooler::is_installed()),
-        need("python3 with pika", &["python3", "python3-pika"], python::with_pika().is_ok()),
-        need(
-            "python3 with confluent_kafka",
-            &["python3", "python3-confluent-kafka"],
-            python::with_confluent_kafka().is_ok(),
-        ),
-        need(
-            "python3 with pip",
-            &["python3", "python3-pip"],
-            python::with_pulsar_client().is_ok() || python::has_pip(),
-        ),
     ];
     let browser = full.then(|| {
         need("Chromium and ChromeDriver", &["chromium-driver"], test_servers::browser::is_installed())
@@ -146,9 +136,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
         "cannot install system packages without apt-get. Install the equivalents of these Debian packages, then \
          repeat the command:\n{list}\
          The tests start their own servers, so leave the services of these packages stopped and disabled.\n\
-         With micromamba on PATH, setup installs RabbitMQ, PostgreSQL and MySQL itself.\n\
-         For Python, run `pip install pika confluent-kafka` in a virtual environment and set AFTERCOMMIT_PYTHON to \
-         its interpreter.\n{NO_SETUP}"
+         With micromamba on PATH, setup installs RabbitMQ, PostgreSQL and MySQL itself.\n{NO_SETUP}"
     )
 }
 

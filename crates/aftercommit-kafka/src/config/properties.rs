@@ -109,7 +109,7 @@ impl Properties {
 }
 
 impl Config {
-    /// Sets a [librdkafka property](https://github.com/confluentinc/librdkafka/blob/v2.12.1/CONFIGURATION.md) on every client,
+    /// Sets a [librdkafka property](https://github.com/confluentinc/librdkafka/blob/v2.16.0/CONFIGURATION.md) on every client,
     /// overriding this crate's default. In a URL, write it as a query key.
     ///
     /// ```

@@ -19,7 +19,7 @@ fn signed_cloud_event_is_accepted_over_tls() {
     );
     let job = Job::new(None, "SELECT 'x'", &config);
     let certificates = Certificates::generate(&job.home.path("")).unwrap();
-    let mut python = python::with_packages(&["cloudevents==2.2.0", "standardwebhooks==1.1.0"]).unwrap();
+    let mut python = python::with_packages(&["cloudevents==2.2.0", "standardwebhooks==1.4.2"]).unwrap();
     python.args(["-X", "utf8", "-c", include_str!("receiver.py"), &port.get().to_string()]);
     let mut receiver =
         Service::spawn(&job.home, python.env("WEBHOOK_SECRET", SECRET).current_dir(job.home.path("")));

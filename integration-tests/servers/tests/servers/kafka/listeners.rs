@@ -84,7 +84,7 @@ fn credentials_and_certificates_are_verified() {
     }
 }
 
-/// Logs in with Kafka's own client, because SCRAM fails in Debian's Python client (librdkafka 2.0).
+/// Logs in with Kafka's own client.
 fn scram(node: &Node, mechanism: &str, password: &str) -> test_servers::Result<String> {
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
     let settings = format!(

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, TypeAlias
+from typing import Any
 
 import psycopg
 from confluent_kafka import KafkaError, KafkaException, Producer
@@ -24,7 +24,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from psycopg.rows import dict_row
 
 Record = dict[str, Any]
-Database: TypeAlias = psycopg.Connection[Record]
+type Database = psycopg.Connection[Record]
 # The id of a row, and its envelope or a tombstone.
 Event = tuple[int, Record | None]
 
