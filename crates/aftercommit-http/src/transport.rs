@@ -9,6 +9,7 @@ pub(crate) type Transport = hyper_rustls::HttpsConnector<HttpConnector>;
 pub(crate) type Transport = HttpConnector;
 
 #[cfg(feature = "tls")]
+#[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
 pub(crate) fn over(tcp: HttpConnector, uses_tls: bool) -> Result<Transport, ConfigError> {
     let invalid = |reason| ConfigError::Invalid { what: "the TLS configuration", reason };
     let mut roots = rustls::RootCertStore::empty();

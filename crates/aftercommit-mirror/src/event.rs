@@ -300,7 +300,7 @@ impl Event {
         self.operation = code.as_deref().map_or(Ok(Operation::Upsert), operation)?;
         let has_metadata = row.members.iter().any(|(name, _)| name.starts_with("__"));
         self.read_source(code.as_deref(), |name| {
-            let row = Some(&row).filter(|_| has_metadata)?;
+            let row = has_metadata.then_some(&row)?;
             row.text(&format!("__{name}")).or_else(|| row.text(&format!("__source_{name}")))
         });
         row.members.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));

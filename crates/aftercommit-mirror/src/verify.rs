@@ -55,7 +55,6 @@ struct Tables {
 /// # Cancel safety
 ///
 /// Cancel safe: it only reads, apart from atomic changes of the status.
-#[must_use]
 pub fn verify<'a>(
     databases: &'a Databases,
     admin: &'a Admin,

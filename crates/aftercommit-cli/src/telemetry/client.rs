@@ -24,6 +24,7 @@ pub(super) struct Client {
 }
 
 impl Client {
+    #[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
     pub(super) fn new(endpoint: &Variable) -> Result<Self, CommandError> {
         let millis = Variable::of_exporter("TIMEOUT").and_then(|timeout| timeout.value.parse::<u32>().ok());
         let timeout = millis.filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()));

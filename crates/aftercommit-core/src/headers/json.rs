@@ -166,8 +166,9 @@ fn hex(bytes: &[u8]) -> String {
 fn unhex(text: &str) -> Option<Bytes> {
     let digits: Option<Vec<u8>> =
         text.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
-    let digits = digits.filter(|digits| digits.len() % 2 == 0)?;
-    Some(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    let digits = digits?;
+    let (pairs, odd_digit) = digits.as_chunks();
+    odd_digit.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 #[cfg(test)]

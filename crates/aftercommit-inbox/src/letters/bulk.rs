@@ -148,6 +148,7 @@ impl DeadLetters {
     ///
     /// # Cancel safety
     /// If cancelled, replayed dead letters may remain queued. [`Bulk::stop_on`] avoids that.
+    #[expect(clippy::result_large_err, reason = "returned once per run")]
     pub async fn run(
         &self,
         filter: &DeadLetterFilter,
@@ -171,6 +172,7 @@ impl Taking {
     ///
     /// # Cancel safety
     /// As [`DeadLetters::run`].
+    #[expect(clippy::result_large_err, reason = "returned once per run")]
     pub async fn run(
         self,
         bulk: &Bulk,

@@ -55,6 +55,7 @@ impl Lane {
     }
 
     /// Sends a message and waits for its receipt. Returns the message as `Err` if the lane has stopped.
+    #[expect(clippy::result_large_err, reason = "the caller sends the message again")]
     pub(super) async fn send(
         &self,
         message: Message,

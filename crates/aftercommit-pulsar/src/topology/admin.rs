@@ -48,6 +48,7 @@ pub(crate) async fn with_api<T: Send + 'static>(
 }
 
 impl Api {
+    #[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
     fn new(config: &Config, token: Option<Secret>) -> Result<Self, BrokerError> {
         let provider =
             CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());

@@ -61,6 +61,7 @@ pub(crate) fn management(config: &Config, is_https: bool) -> Result<TlsConfig, C
     Ok(tls.build())
 }
 
+#[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
 fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()))
 }

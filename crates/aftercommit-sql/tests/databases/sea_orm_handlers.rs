@@ -20,6 +20,7 @@ use crate::producer_store::{ProducerStore, event, publish_ids};
 use crate::wrapped_errors::Transparent;
 
 #[allow(unreachable_pub, reason = "SeaORM's macros need public items")]
+#[expect(clippy::empty_enums, reason = "SeaORM generates an enum, even without relations")]
 mod parcel {
     use sea_orm::entity::prelude::*;
 

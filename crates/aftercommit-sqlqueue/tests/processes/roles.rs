@@ -147,7 +147,7 @@ async fn producer(file: PathBuf) {
     let queue = SqlQueue::connect(config(&file)).await.unwrap();
     let publisher = queue.publisher().await.unwrap();
     let to = Destination::new("").with_routing_key("orders");
-    for round in 0.. {
+    for round in 0..u64::MAX {
         let ten = (0..10).map(|number| format!("{}-{round}-{number}", std::process::id()));
         let publishes = ten.map(|id| {
             let message = Message::new("x").with_id(id.clone());

@@ -16,6 +16,7 @@ pub struct Model {
     pub note: String,
 }
 
+#[expect(clippy::empty_enums, reason = "SeaORM needs an enum, even without relations")]
 #[derive(Clone, Copy, Debug, EnumIter, DeriveRelation)]
 pub enum Relation {}
 

@@ -51,7 +51,7 @@ fn lose(database: &Database, name: &'static str, loss: Loss, count: u32) -> Arc<
     let remaining = Arc::clone(&counter);
     database.set_interceptor(move |statement| {
         let is_lost = statement.name == name
-            && remaining.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1)).is_ok();
+            && remaining.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1)).is_ok();
         Reply { loss: is_lost.then_some(loss), ..Reply::default() }
     });
     counter

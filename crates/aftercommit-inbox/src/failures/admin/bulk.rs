@@ -26,6 +26,7 @@ impl StoredFailures {
     ///
     /// # Cancel safety
     /// Cancel safe. [`Bulk::stop_on`] also returns the totals.
+    #[expect(clippy::result_large_err, reason = "returned once per run")]
     pub async fn run(
         &self,
         query: &Query,
