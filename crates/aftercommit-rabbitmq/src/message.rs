@@ -25,6 +25,10 @@ mod native {
     pub(super) const CLUSTER_ID: &str = "cluster_id";
 }
 
+/// The names of the properties that are fields of `Message`.
+const TYPE: &str = "type";
+const CORRELATION_ID: &str = "correlation_id";
+
 /// Whether the broker acts on this header. Republishing it could lose or duplicate messages.
 fn is_command(name: &str) -> bool {
     matches!(name, "x-death" | "x-delivery-count" | "x-acquired-count" | "CC" | "BCC")

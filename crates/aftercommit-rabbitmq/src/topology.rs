@@ -18,7 +18,7 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, Queue};
 
-use crate::message::short;
+use crate::message::{Unsendable, short};
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
@@ -33,8 +33,10 @@ const MAX_NAME_LEN: usize = 255;
 
 /// Converts a name to an AMQP short string.
 pub(crate) fn name(text: &str, what: &'static str) -> Result<ShortString, BrokerError> {
-    let too_large = || ConfigError::TooLarge { what, found: text.len(), most: MAX_NAME_LEN };
-    short(text, what).map_err(|_| too_large().into())
+    short(text, what).map_err(|unsendable| match unsendable {
+        Unsendable::TooLong { found, .. } => ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into(),
+        other => ConfigError::Invalid { what, reason: other.to_string() }.into(),
+    })
 }
 
 /// The name of a consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on

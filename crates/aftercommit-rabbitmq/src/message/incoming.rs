@@ -4,7 +4,7 @@ use lapin::BasicProperties;
 use lapin::types::ShortString;
 
 use super::value::table_in;
-use super::{envelope, is_command, native, own};
+use super::{CORRELATION_ID, TYPE, envelope, is_command, native, own};
 
 /// Converts a delivery to a message. `raw_id` holds the original bytes of an id that is not UTF-8.
 pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>) -> Message {
@@ -15,11 +15,15 @@ pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>
     headers.remove(own::COPY);
     let absent = headers.remove(own::ABSENT_BODY).is_some() && delivery.data.is_empty();
     let carried_id = headers.remove(own::RAW_ID).as_ref().and_then(HeaderValue::as_bytes);
+    let raw_properties = match headers.remove(own::RAW_PROPERTIES) {
+        Some(HeaderValue::Table(table)) => table,
+        _ => Headers::new(),
+    };
 
     let mut message = Message::default();
     message.id = raw_id.or(carried_id).or_else(|| properties.message_id().as_ref().map(bytes));
-    message.event_type = properties.kind().as_ref().map(ShortString::to_string);
-    message.correlation_id = properties.correlation_id().as_ref().map(ShortString::to_string);
+    message.event_type = text(properties.kind().as_ref(), TYPE, &raw_properties);
+    message.correlation_id = text(properties.correlation_id().as_ref(), CORRELATION_ID, &raw_properties);
     message.commands = commands(properties, &mut headers);
     message.origin = Origin {
         destination: delivery.exchange.to_string(),
@@ -27,7 +31,7 @@ pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>
         position: None,
     };
     message.headers = headers;
-    message.native = native_of(properties);
+    message.native = native_of(properties, &raw_properties);
     message.body = (!absent).then(|| Bytes::from(delivery.data));
     envelope::read(&mut message);
     message
@@ -35,6 +39,11 @@ pub(crate) fn incoming(delivery: lapin::message::Delivery, raw_id: Option<Bytes>
 
 fn bytes(text: &ShortString) -> Bytes {
     Bytes::copy_from_slice(text.as_str().as_bytes())
+}
+
+/// The text property `name`, or its value in [`own::RAW_PROPERTIES`].
+fn text(property: Option<&ShortString>, name: &str, raw_properties: &Headers) -> Option<String> {
+    property.map(ShortString::as_str).or_else(|| raw_properties.get(name)?.as_str()).map(str::to_owned)
 }
 
 fn commands(properties: &BasicProperties, headers: &mut Headers) -> Headers {
@@ -54,7 +63,7 @@ fn commands(properties: &BasicProperties, headers: &mut Headers) -> Headers {
     commands
 }
 
-fn native_of(properties: &BasicProperties) -> Headers {
+fn native_of(properties: &BasicProperties, raw_properties: &Headers) -> Headers {
     let mut kept = Headers::new();
     for (name, value) in [
         (native::CONTENT_TYPE, properties.content_type()),
@@ -63,8 +72,8 @@ fn native_of(properties: &BasicProperties) -> Headers {
         (native::APP_ID, properties.app_id()),
         (native::CLUSTER_ID, properties.cluster_id()),
     ] {
-        if let Some(value) = value {
-            kept.append(name, HeaderValue::ShortText(value.to_string()));
+        if let Some(value) = text(value.as_ref(), name, raw_properties) {
+            kept.append(name, HeaderValue::ShortText(value));
         }
     }
     for (name, value) in

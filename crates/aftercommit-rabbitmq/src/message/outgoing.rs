@@ -5,7 +5,7 @@ use lapin::types::ShortString;
 
 use super::replacement::{EXPIRATION, USER_ID, property};
 use super::value::{short, table_len, table_out};
-use super::{Unsendable, envelope, is_command, native, own};
+use super::{CORRELATION_ID, TYPE, Unsendable, envelope, is_command, native, own};
 
 /// A message that is ready to send. All lengths are validated, so lapin does not panic and the broker does not close
 /// the channel.
@@ -34,7 +34,7 @@ pub(crate) fn prepare(outgoing: &Outgoing, nonce: &str) -> Result<Prepared, Unse
 
     let mut properties = BasicProperties::default().with_headers(headers).with_delivery_mode(2);
     for (value, what, set) in texts(message) {
-        if let Some(value) = text(value, what)? {
+        if let Some(value) = text(value.filter(|value| !value.contains('\0')), what)? {
             properties = set(properties, value);
         }
     }
@@ -67,12 +67,26 @@ fn headers_of(message: &Message, nonce: &str) -> Result<Headers, Unsendable> {
     {
         headers.set(own::RAW_ID, HeaderValue::Bytes(id.clone()));
     }
+    let raw_properties = properties_with_nul(message);
+    if !raw_properties.is_empty() {
+        headers.set(own::RAW_PROPERTIES, HeaderValue::Table(raw_properties));
+    }
     Ok(headers)
+}
+
+fn properties_with_nul(message: &Message) -> Headers {
+    let mut properties = Headers::new();
+    for (value, name, _) in texts(message) {
+        if let Some(value) = value.filter(|value| value.contains('\0')) {
+            properties.append(name, value);
+        }
+    }
+    properties
 }
 
 /// The id, if it fits `message_id`.
 fn text_id(message: &Message) -> Option<&str> {
-    std::str::from_utf8(message.id.as_deref()?).ok().filter(|id| id.len() <= 255)
+    std::str::from_utf8(message.id.as_deref()?).ok().filter(|id| id.len() <= 255 && !id.contains('\0'))
 }
 
 type Set = fn(BasicProperties, ShortString) -> BasicProperties;
@@ -81,9 +95,9 @@ type Set = fn(BasicProperties, ShortString) -> BasicProperties;
 fn texts(message: &Message) -> [(Option<&str>, &'static str, Set); 10] {
     let native = |name| message.native.get(name).and_then(HeaderValue::as_str);
     [
-        (text_id(message), "the message id", BasicProperties::with_message_id),
-        (message.event_type.as_deref(), "the event type", BasicProperties::with_type),
-        (message.correlation_id.as_deref(), "the correlation id", BasicProperties::with_correlation_id),
+        (text_id(message), "message_id", BasicProperties::with_message_id),
+        (message.event_type.as_deref(), TYPE, BasicProperties::with_type),
+        (message.correlation_id.as_deref(), CORRELATION_ID, BasicProperties::with_correlation_id),
         (native(native::CONTENT_TYPE), native::CONTENT_TYPE, BasicProperties::with_content_type),
         (native(native::CONTENT_ENCODING), native::CONTENT_ENCODING, BasicProperties::with_content_encoding),
         (native(native::REPLY_TO), native::REPLY_TO, BasicProperties::with_reply_to),

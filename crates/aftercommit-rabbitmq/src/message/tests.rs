@@ -11,7 +11,7 @@ use super::*;
 
 /// Unique names, sorted as lapin sorts them on the wire.
 fn table(value: BoxedStrategy<HeaderValue>) -> BoxedStrategy<Headers> {
-    prop::collection::btree_map("h-.{0,8}", value, 0..4).prop_map(Headers::from_iter).boxed()
+    prop::collection::btree_map("h-[^\0\n]{0,8}", value, 0..4).prop_map(Headers::from_iter).boxed()
 }
 
 prop_compose! {
@@ -182,6 +182,37 @@ fn non_utf8_id_round_trips_without_the_message_id_property() {
     let (decoded, prepared) = round_trip(&message);
     assert_eq!(prepared.properties.message_id(), &None);
     assert_eq!(decoded.id.as_deref(), Some(&b"\xff\xfe"[..]));
+}
+
+#[test]
+fn properties_with_nul_round_trip_in_a_header() {
+    let mut message = Message::new("").with_id("\0id");
+    message.event_type = Some("\0type".into());
+    message.correlation_id = Some("\0correlation".into());
+    for name in ["content_type", "content_encoding", "reply_to", "app_id", "cluster_id"] {
+        message.native.append(name, HeaderValue::ShortText(format!("\0{name}")));
+    }
+    message.native.append("delivery_mode", HeaderValue::U8(2));
+    let (decoded, prepared) = round_trip(&message);
+    assert!(gen_properties(&prepared.properties)(Vec::new().into()).is_ok());
+    assert_eq!(decoded.id, message.id);
+    assert_eq!(decoded.event_type, message.event_type);
+    assert_eq!(decoded.correlation_id, message.correlation_id);
+    assert_eq!(decoded.native, message.native);
+    assert!(decoded.headers.is_empty());
+}
+
+#[test]
+fn names_with_nul_are_rejected() {
+    let mut with_header = Message::new("");
+    with_header.headers.append("a\0", "value");
+    for outgoing in [
+        Outgoing::new(Destination::new("a\0"), Message::new("")),
+        Outgoing::new(Destination::new("ex").with_routing_key("a\0"), Message::new("")),
+        Outgoing::new(Destination::new("ex"), with_header),
+    ] {
+        assert!(matches!(prepare(&outgoing, "nonce"), Err(Unsendable::Nul { .. })), "{outgoing:?}");
+    }
 }
 
 #[test]

@@ -9,6 +9,8 @@ use lapin::types::{AMQPValue, DecimalValue, FieldArray, FieldTable, LongString, 
 pub(crate) enum Unsendable {
     #[error("{what} has {found} bytes; the maximum is 255")]
     TooLong { what: &'static str, found: usize },
+    #[error("{what} contains a NUL byte, which the AMQP client cannot send")]
+    Nul { what: &'static str },
     #[error("the header {0:?} is interpreted by the broker and cannot be published")]
     Command(String),
     #[error("headers are nested more than 64 deep")]
@@ -17,8 +19,9 @@ pub(crate) enum Unsendable {
     Kind(String),
 }
 
+/// A NUL in a name becomes `?`, because no retry or dead letter could be sent with it.
 pub(super) fn table_in(table: &FieldTable) -> Headers {
-    table.into_iter().map(|(name, value)| (name.to_string(), value_in(value))).collect()
+    table.into_iter().map(|(name, value)| (name.as_str().replace('\0', "?"), value_in(value))).collect()
 }
 
 fn value_in(value: &AMQPValue) -> HeaderValue {
@@ -93,8 +96,11 @@ fn value_out(value: &HeaderValue, depth: usize) -> Result<AMQPValue, Unsendable>
     })
 }
 
-/// Builds an AMQP short string. lapin's `From` conversion panics if the text is too long.
+/// Builds an AMQP short string that lapin can send. Its `From` conversion panics if the text is too long.
 pub(crate) fn short(text: &str, what: &'static str) -> Result<ShortString, Unsendable> {
+    if text.contains('\0') {
+        return Err(Unsendable::Nul { what });
+    }
     ShortString::try_new(text).map_err(|_| Unsendable::TooLong { what, found: text.len() })
 }
 

@@ -1,11 +1,11 @@
 //! Messages that can only be sent as raw frames.
 
-use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
+use aftercommit_core::{HeaderValue, IdPolicy, Message, Redelivered};
 use futures_util::StreamExt;
 use test_support::broker::ack_each;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
-use crate::support::{Queue, ack, assert_no_delivery, take_one, text};
+use crate::support::{Queue, ack, assert_no_delivery, send, take_one, text};
 
 fn nested(depth: usize) -> Vec<u8> {
     let mut value = entry(b"leaf", b'I', &7_u32.to_be_bytes());
@@ -95,6 +95,35 @@ async fn message_with_a_non_utf8_routing_key_is_delivered() {
     let delivery = take_one(&mut source).await;
     assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("a.?"));
     ack(delivery).await.unwrap();
+}
+
+/// lapin reads a NUL in a short string and refuses to write one. Without a copy, such a message could never leave its queue.
+#[tokio::test]
+async fn message_with_nul_in_its_short_strings_can_be_republished() {
+    let queue = Queue::new("nul").await;
+    let mut source = queue.source().await;
+    let raw = RawMessage {
+        routing_key: queue.subscription.source.clone().into(),
+        message_id: Some(b"\0\0\0\x01".to_vec()),
+        event_type: Some(b"paid\0".to_vec()),
+        correlation_id: Some(b"\0\x02".to_vec()),
+        headers: entry(b"out\0er", b'F', &long(&entry(b"in\0ner", b't', &[1]))),
+        ..RawMessage::default()
+    };
+    tokio::task::spawn_blocking(move || RawPublisher::connect().publish("", &raw).unwrap()).await.unwrap();
+    let original = take_one(&mut source).await;
+    let publisher = queue.broker.publisher().await.unwrap();
+    send(&*publisher, queue.destination(), Message::clone(&original.message)).await.unwrap();
+    let copy = take_one(&mut source).await;
+
+    let inner = HeaderValue::Table([("in?ner".to_owned(), HeaderValue::Bool(true))].into_iter().collect());
+    for message in [&original.message, &copy.message] {
+        assert_eq!(message.id.as_deref(), Some(&b"\0\0\0\x01"[..]));
+        assert_eq!(message.event_type.as_deref(), Some("paid\0"));
+        assert_eq!(message.correlation_id.as_deref(), Some("\0\x02"));
+        assert_eq!(message.headers.get("out?er"), Some(&inner));
+    }
+    ack_each(vec![original, copy]).await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@
 //! are taken out and kept in [`Captured`]. And RabbitMQ adds headers such as `x-death` without regard to `frame_max`, and lapin closes
 //! the connection on a frame above it. The header table of such a frame is removed and kept in [`Captured`].
 //!
-//! The broker itself rejects unknown value types and truncated tables. A test in `tests/broker/oddities.rs` fails once lapin
+//! The broker itself rejects unknown value types and truncated tables. A test in `tests/broker/unusual_frames.rs` fails once lapin
 //! can read the frames that are rewritten here.
 
 mod body;
