@@ -6,7 +6,7 @@ Never CC or BCC: with them RabbitMQ would send copies elsewhere.
 from datetime import datetime, timezone
 from decimal import Decimal
 
-from pika.compat import long
+from pika.data import LongLong
 
 from unicode_texts import TEXTS
 
@@ -24,7 +24,7 @@ def nested_list(depth):
 
 
 def death(queue, **more):
-    told = {"count": long(3), "reason": "rejected", "queue": queue, "time": LEAP, "exchange": "orders.dead"}
+    told = {"count": LongLong(3), "reason": "rejected", "queue": queue, "time": LEAP, "exchange": "orders.dead"}
     return dict(told, **{"routing-keys": [queue]}, **more)
 
 
@@ -35,7 +35,7 @@ def families(queue):
         "bool": {"yes": True, "no": False},
         "int32": {"zero": 0, "minus": -1, "most": 2**31 - 1, "least": -(2**31)},
         "int64": {"over": 2**31, "under": -(2**31) - 1, "most": 2**63 - 1, "least": -(2**63)},
-        "int64-small": {"one": long(1), "zero": long(0), "minus": long(-7)},
+        "int64-small": {"one": LongLong(1), "zero": LongLong(0), "minus": LongLong(-7)},
         "decimal": {"price": Decimal("12.34"), "minus": Decimal("-0.000001"), "whole": Decimal("2147483647")},
         "decimal-scale": {"tiny": Decimal("1E-30"), "zero": Decimal("0.00"), "thousand": Decimal("1E3")},
         "datetime": {"epoch": LONG_AGO, "leap": LEAP, "far": FAR},
@@ -82,7 +82,7 @@ def families(queue):
         "retry-tools": {
             "x-retry": 99,
             "x-retries": "99",
-            "x-retry-count": long(99),
+            "x-retry-count": LongLong(99),
             "attempt": -1,
             "attempts": 2**63 - 1,
             "x-attempt": None,
@@ -91,7 +91,7 @@ def families(queue):
             "x-message-ttl": 1,
         },
         "other-tools": {
-            "x-stream-offset": long(5),
+            "x-stream-offset": LongLong(5),
             "x-received-from": [{"uri": "amqp://elsewhere"}],
             "x-deduplication-header": "same for all",
             "rbs2-msg-id": "same for all",

@@ -4,13 +4,13 @@ import datetime
 import decimal
 
 import pika
-from pika.compat import long
+from pika.data import LongLong
 
 from shovel import BODY, KEY, SECONDS, shown
 
 HEADERS = {
     "aggregateId": "order-7", "key": KEY, "schemaVersion": 2, "text": "gr\u00fc\u00dfe", "bytes": b"\x00\xff",
-    "large": long(2**40), "flag": True, "nothing": None, "price": decimal.Decimal("19.99"),
+    "large": LongLong(2**40), "flag": True, "nothing": None, "price": decimal.Decimal("19.99"),
     "at": datetime.datetime(2024, 2, 29, 12, 30), "list": [1, "a", None], "table": {"deep": {"er": False}},
 }
 
