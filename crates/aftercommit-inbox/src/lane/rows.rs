@@ -77,6 +77,8 @@ impl Lane {
                 other => other,
             };
             if matches!(is_stored, Some(Ok(true))) {
+                // Before the commit, another lane's query may have found the key's earlier rows gone and these not yet there.
+                storage.blocked_keys.set(&key, true).await;
                 self.context.metrics.deferred.increment(records.len() as u64);
                 self.report_appended(&records).await;
                 let stored = deliveries.extract_if(.., |delivery| has_key(delivery)).chain(queued);

@@ -30,6 +30,7 @@ trials!(
     claim_that_was_sent_ahead_ends_when_its_message_is_stored,
     attempt_is_stored_although_another_lane_has_blocked_its_stored_key,
     crashed_message_does_not_run_again_if_its_acknowledgement_is_lost,
+    key_keeps_its_order_while_another_instance_handles_its_rows,
 );
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -334,4 +335,52 @@ async fn crashed_message_does_not_run_again_if_its_acknowledgement_is_lost(
         running.until(async {}).await.unwrap();
     }
     assert_eq!(*calls.lock().unwrap(), ["held", "held"]);
+}
+
+/// Until an append commits, a key whose earlier rows have just been handled looks unblocked to the queries of other lanes.
+async fn key_keeps_its_order_while_another_instance_handles_its_rows(database: &Database, _: &ModelStore) {
+    const KEYS: u32 = 5;
+    const MESSAGES: u32 = 1000;
+    let broker: Arc<dyn Broker> =
+        Arc::new(MemoryBroker::with_distribution(crate::settings(), Distribution::SingleActive));
+    let retry = RetryPolicy::new([SECOND / 5; 10]).unwrap().blocking_keys();
+    let subscription = subscription().failures_in_database().with_retry(retry);
+    broker.declare(&subscription).await.unwrap();
+    // A few slow statements let the standby instance lease a key, and finish its rows during an append.
+    let statements = AtomicU32::new(0);
+    database.set_interceptor(move |_| {
+        let is_slow = statements.fetch_add(1, Ordering::Relaxed).is_multiple_of(37);
+        let millis = if is_slow { 600 } else { 2 };
+        Reply { latency: SECOND * millis / 1000, loss: None }
+    });
+    let calls = Arc::new(AtomicU32::new(0));
+    let applied = Arc::new(Mutex::new(Vec::new()));
+    let mut instances = Vec::new();
+    for _ in 0..2 {
+        let calls = Arc::clone(&calls);
+        let applied = Arc::clone(&applied);
+        let handler = handler_fn(move |_: &mut AnySession, message| {
+            let fails = calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(11);
+            if !fails {
+                applied.lock().unwrap().push(id_of(message).parse::<u32>().unwrap());
+            }
+            Box::pin(async move { if fails { Err(Failure::transient("503")) } else { Ok(Handled::Applied) } })
+        });
+        let consumer = Consumer::new(AnyStore::full(database.connect(8)), handler).lanes(4);
+        instances.push(consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap());
+    }
+    let publisher = broker.publisher().await.unwrap();
+    for number in 0..MESSAGES {
+        let message = Message::new("").with_id(number.to_string()).with_key((number % KEYS).to_string());
+        let orders = Destination::new("").with_routing_key("orders");
+        publisher.publish(Outgoing::new(orders, message)).await.unwrap();
+        sleep(SECOND / 20).await;
+    }
+    sleep(SECOND * 60).await;
+    let applied = applied.lock().unwrap();
+    for key in 0..KEYS {
+        let of_key = Vec::from_iter(applied.iter().copied().filter(|number| number % KEYS == key));
+        assert_eq!(of_key.windows(2).find(|pair| pair[0] > pair[1]), None);
+        assert_eq!(of_key.len(), (MESSAGES / KEYS) as usize);
+    }
 }

@@ -46,8 +46,10 @@ impl Instance {
 
 fn configure(deployment: &Deployment<'_>, release: Release) {
     let bindings = deployment.bindings();
+    // With several lanes, the previous release can reorder a key by itself. The changelog tells its users to set one.
+    let lanes = if release == Previous { 1 } else { 4 };
     let config = format!(
-        "consumer = 'ledger'\nsource = 'orders'\nbindings = {bindings}\nkey = '/key'\n\
+        "consumer = 'ledger'\nsource = 'orders'\nbindings = {bindings}\nkey = '/key'\nlanes = {lanes}\n\
          failures = 'database'\nblocking_dead_letters = true\nretry = ['200ms', '200ms', '200ms', '200ms']\n\
          [on.order]\nsql = \"INSERT INTO ledger (key, number, applied_by) VALUES (:key, :number, '{release:?}')\"\n\
          params = {{ key.text = '/key', number.integer = '/number' }}\n"
