@@ -11,7 +11,8 @@ from shovel import BODY, KEY, SECONDS, shown
 HEADERS = {
     "aggregateId": "order-7", "key": KEY, "schemaVersion": 2, "text": "gr\u00fc\u00dfe", "bytes": b"\x00\xff",
     "large": LongLong(2**40), "flag": True, "nothing": None, "price": decimal.Decimal("19.99"),
-    "at": datetime.datetime(2024, 2, 29, 12, 30), "list": [1, "a", None], "table": {"deep": {"er": False}},
+    "at": datetime.datetime(2024, 2, 29, 12, 30, tzinfo=datetime.UTC),
+    "list": [1, "a", None], "table": {"deep": {"er": False}},
 }
 
 
