@@ -204,7 +204,7 @@ impl Admin {
             {
                 return Err(RebuildError::Refused(format!(
                     "its instance {} could repeat effects; replace it with one of the latest deployment, and grant that the \
-                     privileges on inbox_conditions and inbox_rebuilds",
+                     privileges on inbox_instances and inbox_rebuilds",
                     instance.process()
                 )));
             }

@@ -99,7 +99,6 @@ impl Status {
 fn unreadable(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
     let tables = [
         reports.instances.as_ref().err(),
-        reports.conditions.as_ref().err(),
         reports.pauses.as_ref().err(),
         reports.activity.as_ref().err(),
         reports.sources.as_ref().err(),

@@ -65,17 +65,9 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
         let version = backend.version(&format!("{prefix}inbox_schema_versions")).await;
         version.map_err(CommandError::context_or("failed to read the schema version", advice))
     };
-    let pending = async || with_store!(database, |store| store.pending_tables().await).map_err(failed);
     let migrated = async {
-        let mut before = (version().await?, pending().await?);
+        let before = version().await?;
         with_store!(database, |store| store.migrate().await).map_err(failed)?;
-        let tables = pending().await?.join(", ");
-        if !tables.is_empty() {
-            output::err(format!(
-                "this role is not allowed to create {tables}; to use the features that need them, migrate as the schema's owner"
-            ));
-            before.1.clear();
-        }
         Ok::<_, CommandError>((before, version().await?))
     };
     let (before, after) = wait::with_notice(migrated, async || backend.lock_holders().await).await?;
@@ -110,30 +102,20 @@ fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), C
 }
 
 /// Prints what the migration changed.
-fn report(location: &str, prefix: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
-    let was_empty = before == Some(0);
-    let (before, after, added) = (
-        before.unwrap_or_default(),
-        after.unwrap_or_default(),
-        added.iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(", "),
-    );
-    if was_empty {
-        output::out(format!(
-            "restored the rows of {prefix}inbox_schema_versions in {location}, version {after}"
-        ));
-    } else if before == 0 {
-        output::out(format!(
-            "created {prefix}inbox_messages, {prefix}inbox_attempts, {prefix}inbox_sequences, {prefix}outbox_events and \
-             {prefix}inbox_schema_versions in {location}, version {after}"
-        ));
-    } else if before != after {
-        output::out(format!("upgraded the tables in {location} from version {before} to {after}"));
-    } else if added.is_empty() {
-        output::out(format!("nothing to do: the tables in {location} are at version {after}"));
-    }
-    if !added.is_empty() {
-        output::out(format!("added {added} in {location}, version {after}"));
-    }
+fn report(location: &str, prefix: &str, before: Option<i32>, after: Option<i32>) {
+    let after = after.unwrap_or_default();
+    output::out(match before {
+        None => {
+            format!("created the {prefix}inbox_ and {prefix}outbox_ tables in {location}, version {after}")
+        }
+        Some(0) => {
+            format!("restored the rows of {prefix}inbox_schema_versions in {location}, version {after}")
+        }
+        Some(before) if before != after => {
+            format!("upgraded the tables in {location} from version {before} to {after}")
+        }
+        Some(_) => format!("nothing to do: the tables in {location} are at version {after}"),
+    });
 }
 
 fn failed(error: StoreError, location: &str, tables: &'static str) -> CommandError {

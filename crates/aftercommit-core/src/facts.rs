@@ -146,10 +146,26 @@ pub enum LossKind {
     Difference,
 }
 
-/// The empty ranges that tell the kinds of loss without offsets apart. They are stored.
-const SOURCE: Range<i64> = 0..0;
-const GAP: Range<i64> = -1..-1;
-const DIFFERENCE: Range<i64> = -2..-2;
+impl LossKind {
+    /// The kind's name, which is stored.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Offsets => "offsets",
+            Self::Source => "source",
+            Self::Gap => "gap",
+            Self::Difference => "difference",
+        }
+    }
+
+    /// The kind with this [name](Self::as_str).
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Offsets, Self::Source, Self::Gap, Self::Difference]
+            .into_iter()
+            .find(|kind| kind.as_str() == name)
+    }
+}
 
 const MAX_PARTITION: usize = 500;
 
@@ -163,42 +179,44 @@ pub struct Loss {
     pub offsets: Range<i64>,
     /// Whether the consumer would certainly have received these messages.
     pub is_certain: bool,
+    kind: LossKind,
 }
 
 impl Loss {
-    /// Creates a loss.
+    /// Creates the loss of a range of offsets.
     #[must_use]
     pub fn new(partition: impl Into<String>, offsets: Range<i64>) -> Self {
-        Self { partition: partition.into(), offsets, is_certain: true }
+        Self::of_kind(LossKind::Offsets, partition.into(), offsets)
+    }
+
+    /// Creates a certain loss of any kind.
+    #[must_use]
+    pub const fn of_kind(kind: LossKind, partition: String, offsets: Range<i64>) -> Self {
+        Self { partition, offsets, is_certain: true, kind }
     }
 
     /// Creates the possible loss of an unknown number of messages, because the source was deleted or replaced.
     #[must_use]
     pub fn of_source() -> Self {
-        Self { is_certain: false, ..Self::new("the whole source", SOURCE) }
+        Self { is_certain: false, ..Self::of_kind(LossKind::Source, "the whole source".to_owned(), 0..0) }
     }
 
     /// Creates a [`LossKind::Gap`]. A long description is shortened.
     #[must_use]
     pub fn gap(description: &str) -> Self {
-        Self { is_certain: false, ..Self::new(readable(description, MAX_PARTITION), GAP) }
+        Self { is_certain: false, ..Self::of_kind(LossKind::Gap, readable(description, MAX_PARTITION), 0..0) }
     }
 
     /// Creates a [`LossKind::Difference`]. A long description is shortened.
     #[must_use]
     pub fn difference(description: &str) -> Self {
-        Self::new(readable(description, MAX_PARTITION), DIFFERENCE)
+        Self::of_kind(LossKind::Difference, readable(description, MAX_PARTITION), 0..0)
     }
 
     /// What it is about.
     #[must_use]
-    pub fn kind(&self) -> LossKind {
-        match self.offsets {
-            GAP => LossKind::Gap,
-            DIFFERENCE => LossKind::Difference,
-            _ if self.offsets.is_empty() => LossKind::Source,
-            _ => LossKind::Offsets,
-        }
+    pub const fn kind(&self) -> LossKind {
+        self.kind
     }
 
     /// Whether it is the loss [of a whole source](Self::of_source).

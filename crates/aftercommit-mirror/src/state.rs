@@ -68,6 +68,8 @@ pub(super) struct Partition {
     /// If the last event was a delete, the digest of its message's key.
     pub(super) deleted: Option<String>,
     /// At most one for each row. A transaction also has here the overflow that it has [loaded](State::load_overflow).
+    ///
+    /// Stored records may have the alias.
     #[serde(alias = "first_deferred")]
     pub(super) deferred: Vec<Deferred>,
     /// The number of further deferred changes.
@@ -269,7 +271,7 @@ impl<'a> State<'a> {
                 records.push(record(&overflow_name(name, &deferred.change.key), &deferred)?);
                 partition.overflow += 1;
             }
-            records.push(partition_record(name, partition)?);
+            records.push(record(name, partition)?);
         }
         for (name, key_change) in &self.key_changes {
             records.push(record(name, key_change)?);
@@ -293,16 +295,6 @@ pub(super) fn overflow_name(partition: &str, key: &Key) -> String {
 
 fn overflow_partition(name: &str) -> &str {
     name.trim_start_matches(OVERFLOW).rsplit_once(':').unwrap_or_default().0
-}
-
-/// A release that does not know the overflow would let a row's later changes overtake it. Without `deferred`, it refuses the record.
-fn partition_record(name: &str, partition: &Partition) -> Result<Record, sqlx::Error> {
-    let (name, value) = record(name, partition)?;
-    if partition.overflow == 0 {
-        return Ok((name, value));
-    }
-    // The members before it have no such text, because quotes in strings are escaped.
-    Ok((name, value.replacen(r#","deferred":["#, r#","first_deferred":["#, 1)))
 }
 
 fn record(name: &str, value: &impl Serialize) -> Result<Record, sqlx::Error> {

@@ -11,6 +11,7 @@ use aftercommit_inbox::deployment::DeploymentStore;
 use async_trait::async_trait;
 
 use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, UPSERT, Value, list, or_null};
+use crate::facts::conditions;
 use crate::sharing::{lock, queries};
 
 /// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
@@ -34,7 +35,8 @@ impl ControlTables {
     }
 
     async fn record_heartbeats(&self, instances: Vec<Instance>) -> Result<(), StoreError> {
-        const STATUS: [&str; 5] = ["state", "\"lag\"", "last_error", "last_error_at", "seen_at"];
+        const STATUS: [&str; 6] =
+            ["state", "\"lag\"", "last_error", "last_error_at", "conditions", "seen_at"];
         let dialect @ Dialect { clock, text, .. } = self.0.dialect();
         // One statement cannot change a row twice.
         let latest = BTreeMap::from_iter(instances.iter().map(|instance| (self.key(instance), instance)));
@@ -44,6 +46,7 @@ impl ControlTables {
                 or_null(instance.lag.and_then(|lag| i64::try_from(lag).ok())),
                 or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
                 or_null(instance.last_error_at.map(|at| clock.at(at))),
+                text(&conditions::encode(&instance.conditions)),
             ];
             format!("({}, {}, {now}, {now})", list(key), list(status), now = clock.now)
         }));
@@ -74,8 +77,8 @@ impl ControlTables {
         let [overdue, expired] =
             [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
         format!(
-            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times} \
-             FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
+            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times}, \
+             CASE WHEN seen_at >= {overdue} THEN conditions END FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
             InstanceState::Unresponsive.as_str()
         )
     }
@@ -88,7 +91,7 @@ impl ControlTables {
         )
     }
 
-    pub(crate) fn key(&self, instance: &Instance) -> [String; 3] {
+    fn key(&self, instance: &Instance) -> [String; 3] {
         [&*instance.consumer, &instance.source, &instance.id].map(self.0.dialect().text)
     }
 }
@@ -270,5 +273,6 @@ pub(crate) fn decode_instance(row: &Row) -> Instance {
     instance.last_error = row.text(5).map(str::to_owned);
     [instance.last_error_at, instance.started_at, instance.seen_at] =
         [6, 7, 8].map(|column| row.time(column));
+    instance.conditions = conditions::decode(&row.string(9));
     instance
 }

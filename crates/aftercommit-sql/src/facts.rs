@@ -1,9 +1,9 @@
-//! Conditions in `inbox_conditions`, losses in `inbox_losses`, and relays' heartbeats in `outbox_relays`.
+//! Losses in `inbox_losses`, and relays' heartbeats in `outbox_relays`.
 
-mod conditions;
+pub(crate) mod conditions;
 mod read;
 
-use aftercommit_core::facts::{Loss, RelayHeartbeat};
+use aftercommit_core::facts::{Loss, LossKind, RelayHeartbeat};
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::control::Instance;
 use aftercommit_inbox::control::facts::{Backlogs, FactStore, RecordedLoss, Reports, Side};
@@ -18,7 +18,7 @@ impl FactStore for ControlTables {
         if side == Side::Outbox {
             return self.0.require("{relays}", READ_WRITE).await;
         }
-        for table in ["{instances}", "{activity}", "{conditions}"] {
+        for table in ["{instances}", "{activity}"] {
             self.0.require(table, READ_WRITE).await?;
         }
         self.0.require("{losses}", UPSERT).await
@@ -30,24 +30,6 @@ impl FactStore for ControlTables {
 
     async fn backlogs(&self) -> Result<Backlogs, StoreError> {
         read::backlogs(&*self.0).await
-    }
-
-    async fn record_conditions(&self, instance: &Instance) -> Result<(), StoreError> {
-        let dialect @ Dialect { clock, text, .. } = self.0.dialect();
-        let key = self.key(instance);
-        let conditions = text(&conditions::encode(&instance.conditions));
-        let sql = format!(
-            "DELETE FROM {{conditions}} WHERE consumer_name = {} AND seen_at < {}; \
-             INSERT INTO {{conditions}} (consumer_name, source, instance, conditions, seen_at) VALUES ({}, {conditions}, {now}) \
-             {} conditions = {conditions}, seen_at = {now}",
-            key[0],
-            clock.ago(Instance::EXPIRES_AFTER),
-            list(&key),
-            dialect.on_duplicate("consumer_name, source, instance"),
-            now = clock.now,
-        );
-        let record = self.0.change("recording an instance's conditions", &sql, Durability::Unsynced);
-        if_allowed(&*self.0, "{conditions}", READ_WRITE, record).await.map(drop)
     }
 
     async fn record_losses(
@@ -89,8 +71,7 @@ impl FactStore for ControlTables {
         let mut deletes = Vec::from(["{instances}", "{activity}"].map(delete));
         // No comparison will clear it any more. Earlier releases did not need this privilege.
         if self.0.allows("{losses}", &["SELECT", "DELETE"]).await? {
-            let difference = Loss::difference("").offsets.start;
-            deletes.push(format!("{} AND first_offset = {difference}", delete("{losses}")));
+            deletes.push(format!("{} AND kind = '{}'", delete("{losses}"), LossKind::Difference.as_str()));
         }
         change_all(&*self.0, "forgetting a source", deletes).await
     }
@@ -152,14 +133,11 @@ async fn relays(db: &dyn Database, selection: &str) -> Result<Vec<RelayHeartbeat
     Ok(rows.iter().map(|row| conditions::decode_relay(row.string(0), &row.string(1))).collect())
 }
 
-const LOSS_KEY: &str = "consumer_name, source, partition_name, first_offset";
-
-/// Follows the stored partition name of a loss that is not certain. Earlier releases display it as part of the name.
-const UNCERTAIN: &str = " (possibly)";
+const LOSS_KEY: &str = "consumer_name, source, kind, partition_name, first_offset, is_certain";
 
 fn loss_key(dialect: &Dialect, consumer: &str, source: &str, loss: &Loss) -> String {
-    let partition = format!("{}{}", loss.partition, if loss.is_certain { "" } else { UNCERTAIN });
-    format!("{}, {}", list([consumer, source, &partition].map(dialect.text)), loss.offsets.start)
+    let texts = list([consumer, source, loss.kind().as_str(), &loss.partition].map(dialect.text));
+    format!("{texts}, {}, {}", loss.offsets.start, loss.is_certain)
 }
 
 fn is_running(dialect: &Dialect) -> String {

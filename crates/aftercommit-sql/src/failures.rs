@@ -12,11 +12,10 @@ mod changed_keys;
 mod envelope;
 mod keys;
 mod leasing;
-mod marks;
-pub(crate) mod placeholders;
 mod selection;
 pub(crate) mod storing;
 mod successors;
+mod triggers;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -119,20 +118,16 @@ impl FailureStore for FailureTables {
         let Dialect { clock, text, .. } = self.db.dialect();
         let consumer = text(consumer.as_str());
         let overdue = clock.micros_between("min(due_at)", clock.now);
-        // The first part reads only an index, so the second subtracts the placeholders.
         let sql = format!(
             "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \
-             UNION ALL SELECT 'placeholders', count(*) FROM {{failures}} WHERE consumer_name = {consumer} AND {} \
-             UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}",
-            placeholders::is_placeholder()
+             UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
         );
         let rows = queries::select(&*self.db, "counting stored messages", sql).await?;
         let count =
             |name: &str| rows.iter().find(|row| row.text(0) == Some(name)).map_or(0, |row| row.count(1));
         let mut totals = Totals::default();
         for state in State::ALL {
-            let placeholders = if *state == State::Retrying { count("placeholders") } else { 0 };
-            let messages = count(state.as_str()).saturating_sub(placeholders);
+            let messages = count(state.as_str());
             totals.rows.extend((messages > 0).then_some((*state, messages)));
         }
         let overdue = rows.iter().find(|row| row.text(0).is_none()).and_then(|row| row.int(1));

@@ -6,7 +6,7 @@
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
 //! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`,
-//! `inbox_activity`, `inbox_audit`, `inbox_discards`, `inbox_successes`, `inbox_mirror`, `inbox_conditions`, `inbox_losses`,
+//! `inbox_activity`, `inbox_audit`, `inbox_discards`, `inbox_successes`, `inbox_mirror`, `inbox_losses`,
 //! `inbox_deployments`, `inbox_rebuilds`, `outbox_events`, `outbox_scheduled`, `outbox_routes` and `outbox_relays`.
 //! [`OutboxSql`] needs no feature, `sea-orm` lets handlers use SeaORM, and `pgqueue` makes PostgreSQL the broker too.
 //!

@@ -115,13 +115,7 @@ impl Database {
             attempts,
             due_at,
         };
-        self.server()
-            .committed()
-            .failures
-            .iter()
-            .filter(|(_, row)| row.is_message())
-            .map(|(_, row)| describe(row))
-            .collect()
+        self.server().committed().failures.iter().map(|(_, row)| describe(row)).collect()
     }
 
     /// Counts the stored messages that are not dead letters, and the leased keys that have no such message.

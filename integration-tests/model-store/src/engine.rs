@@ -6,13 +6,12 @@ use aftercommit_core::{ConsumerName, FailureClass};
 use aftercommit_inbox::control::facts::RecordedLoss;
 use aftercommit_inbox::control::{Activity, Instance, Pause};
 use aftercommit_inbox::deployment::Deployment;
-use aftercommit_inbox::failures::{KeyId, State};
+use aftercommit_inbox::failures::{KeyId, State, Trigger};
 use aftercommit_inbox::retention::MAX_AGE;
 use time::OffsetDateTime;
 
 use crate::ClientId;
 use crate::error::{ConnectionId, Error, Executed};
-use crate::failures::marks::{PROVISIONAL_DEAD, PROVISIONAL_RETRY};
 use crate::rows::{AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RetentionRow, SourceKey, SourceRow};
 use crate::table::{Execution, Table, Transactional};
 
@@ -317,7 +316,6 @@ impl Engine {
         }
         for (_, old, new) in self.failures.changes() {
             match (old, new) {
-                _ if old.or(new).is_some_and(|row| !row.is_message()) => {}
                 (Some(old), None) => observe(Change::Removed { id: old.message_id_text() }),
                 (_, Some(new)) if is_replay(old, new) => {
                     observe(Change::AutoReplayed { id: new.message_id_text() })
@@ -328,16 +326,15 @@ impl Engine {
                     observe(Change::Stored { id: new.message_id_text(), state, attempts, class });
                 }
                 (Some(old), Some(new))
-                    if !new.is_waiting() && old.last_applied.is_some() && new.last_applied.is_none() =>
+                    if !new.is_waiting() && old.trigger.is_some() && new.trigger.is_none() =>
                 {
                     observe(Change::Kept { id: new.message_id_text() });
                 }
                 _ => {}
             }
-            let mark = |row: Option<&FailureRow>| row.and_then(|row| row.last_applied);
-            let is_provisional = matches!(mark(new), Some(PROVISIONAL_RETRY | PROVISIONAL_DEAD));
-            let has_failed =
-                old.map(|row| row.attempts) != new.map(|row| row.attempts) || mark(old) != mark(new);
+            let is_provisional = new.is_some_and(|row| row.trigger == Some(Trigger::Traffic));
+            let outcome = |row: &FailureRow| (row.attempts, row.state, row.trigger.clone());
+            let has_failed = old.map(outcome) != new.map(outcome);
             if let Some(new) = new.filter(|_| is_provisional && has_failed) {
                 observe(Change::Provisional { id: new.message_id_text() });
             }

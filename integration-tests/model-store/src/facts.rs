@@ -2,7 +2,6 @@
 
 use aftercommit_core::facts::Loss;
 use aftercommit_core::{ConsumerName, Fault, StoreError};
-use aftercommit_inbox::control::Instance;
 use aftercommit_inbox::control::facts::{Backlogs, FactStore, RecordedLoss, Reports, Side};
 use async_trait::async_trait;
 
@@ -30,10 +29,6 @@ impl FactStore for Tables {
 
     async fn backlogs(&self) -> Result<Backlogs, StoreError> {
         not_modelled()
-    }
-
-    async fn record_conditions(&self, _: &Instance) -> Result<(), StoreError> {
-        Ok(())
     }
 
     async fn record_losses(

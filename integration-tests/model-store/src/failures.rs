@@ -15,10 +15,10 @@ pub(crate) mod table;
 mod changed_keys;
 #[path = "../../../crates/aftercommit-sql/src/failures/envelope.rs"]
 mod envelope;
-#[path = "../../../crates/aftercommit-sql/src/failures/marks.rs"]
-pub(crate) mod marks;
 #[path = "../../../crates/aftercommit-sql/src/failures/selection.rs"]
 mod selection;
+#[path = "../../../crates/aftercommit-sql/src/failures/triggers.rs"]
+mod triggers;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
@@ -40,7 +40,7 @@ fn pending(db: &Engine, scope: &Scope) -> Pending {
 fn totals(db: &Engine, consumer: &ConsumerName) -> Totals {
     let mut totals = Totals::default();
     totals.rows = State::ALL.iter().map(|state| (*state, 0)).collect();
-    for (_, row) in db.failures.iter().filter(|(_, row)| row.consumer == *consumer && row.is_message()) {
+    for (_, row) in db.failures.iter().filter(|(_, row)| row.consumer == *consumer) {
         totals.rows.iter_mut().for_each(|(state, count)| *count += u64::from(*state == row.state));
     }
     totals.rows.retain(|(_, count)| *count > 0);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass, MessageId};
 use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{KeyId, Scope, State};
+use aftercommit_inbox::failures::{KeyId, Scope, State, Trigger};
 use bytes::Bytes;
 use time::OffsetDateTime;
 
@@ -53,6 +53,8 @@ pub(crate) struct FailureRow {
     pub(crate) due_at: OffsetDateTime,
     pub(crate) sequence: i64,
     pub(crate) last_applied: Option<i64>,
+    pub(crate) trigger: Option<Trigger>,
+    pub(crate) blocks_key: bool,
     pub(crate) size: usize,
     pub(crate) attempts: u32,
     pub(crate) first_failed_at: Option<OffsetDateTime>,
@@ -70,11 +72,6 @@ pub(crate) struct FailureRow {
 impl FailureRow {
     pub(crate) fn is_waiting(&self) -> bool {
         self.state != State::Dead
-    }
-
-    /// Whether it is not a placeholder.
-    pub(crate) fn is_message(&self) -> bool {
-        self.last_applied.is_none_or(|mark| mark > crate::failures::marks::PLACEHOLDER)
     }
 
     pub(crate) fn message_key(&self) -> Option<MessageKey> {

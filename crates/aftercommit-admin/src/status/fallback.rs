@@ -22,7 +22,6 @@ pub(super) async fn reports(Admin { control, .. }: &Admin) -> Result<Reports, St
     reports.pauses = read(Side::Inbox, control.pauses(None).await)?;
     reports.activity = read(Side::Inbox, control.activity().await)?;
     let unknown = |side| Unreadable::new(side, UNSUPPORTED.to_owned());
-    reports.conditions = Err(unknown(Side::Inbox));
     reports.sources = Err(unknown(Side::Inbox));
     reports.losses = Err(unknown(Side::Inbox));
     reports.relays = Err(unknown(Side::Outbox));

@@ -245,7 +245,7 @@ fn retired_source(site: &mut Site) {
         .until_rows("inbox_sources", 1)
         .stop_oldest()
         .consume(&format!("{config}\nsource = 't'"));
-    site.until_rows("inbox_conditions WHERE conditions LIKE '%no instance consumes s%'", 1);
+    site.until_rows("inbox_instances WHERE conditions LIKE '%no instance consumes s%'", 1);
     site.fires("retention_blocked", "no instance consumes s").follow_runbook().clears();
 }
 
@@ -255,7 +255,7 @@ fn progress_stays_unknown(site: &mut Site) {
     site.sql("INSERT INTO inbox_sources VALUES ('c', 'sqlqueue', 's', 'killed', NULL, NULL, NULL, now() + interval '1 h')");
     site.consume(&format!("{NO_RETRIES}\nretention = '30s'")).fires("retention_blocked", "old backlog");
     let late = "SELECT ((conditions::json #>> '{retention_blocked,since}')::bigint - date_part('epoch', started_at) >= 25)::text \
-        FROM inbox_conditions JOIN inbox_instances USING (instance)";
+        FROM inbox_instances";
     assert_eq!(site.job.rows(late), ["true"]);
     // That instance never created the queue, which therefore counts as deleted.
     site.run("status acknowledge --consumer c").expect(0);

@@ -110,15 +110,7 @@ fn old_schema_is_reported_and_migrated() {
     .unwrap();
     let run = |words: &[&str]| home.run(&[words, &["--database", "sqlite:old.db"]].concat());
     assert_prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
-    assert_prints(
-        &run(&["migrate"]).expect(0),
-        &[
-            "added inbox_leases, inbox_retention, inbox_archive, inbox_failures, inbox_failure_keys, inbox_aggregates, \
-             inbox_sources, inbox_pauses, inbox_instances, outbox_scheduled, inbox_activity, inbox_audit, outbox_routes, inbox_successes, \
-             inbox_mirror, inbox_conditions, inbox_losses, outbox_relays, inbox_discards, inbox_deployments, inbox_rebuilds \
-             in old.db, version 3",
-        ],
-    );
+    assert_prints(&run(&["migrate"]).expect(0), &["upgraded the tables in old.db from version 3 to 4"]);
     assert_prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
     assert_prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);
 }

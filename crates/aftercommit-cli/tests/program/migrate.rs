@@ -7,9 +7,7 @@ use crate::run::Home;
 fn migrate_creates_the_sqlite_tables_once() {
     let home = Home::new();
     let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0).out;
-    assert!(migrate().starts_with(
-        "created inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in inventory.db"
-    ));
+    assert!(migrate().starts_with("created the inbox_ and outbox_ tables in inventory.db"));
     assert!(migrate().starts_with("nothing to do"));
     let output = home.run(&["migrate", "--database", "sqlite:missing/inventory.db"]).expect(3);
     assert!(output.err.contains("missing/inventory.db"), "{}", output.all());
@@ -59,7 +57,7 @@ fn migrate_creates_the_tables_in_a_postgres_schema_once() {
     let (home, servers) = (Home::new(), crate::servers::Servers::new());
     let database = servers.database();
     let migrate = |schema: &str| home.run(&["migrate", "--database", &database, "--schema", schema]);
-    assert!(migrate("shop").expect(0).out.ends_with("in the schema shop, version 3\n"));
+    assert!(migrate("shop").expect(0).out.ends_with("in the schema shop, version 4\n"));
     assert!(migrate("shop").expect(0).out.starts_with("nothing to do"));
     assert!(migrate("Shop 2").expect(2).err.contains("schema"));
 }
@@ -110,9 +108,10 @@ fn incompatible_sqlite_tables_are_reported_with_a_fix() {
 #[test]
 fn incompatible_postgres_tables_are_reported_with_a_fix() {
     use crate::database::{Database, sql};
-    for (before, text, hint) in
-        [(true, NEWER, "run a newer program"), (false, FOREIGN, "\"inbox_messages\" already exists")]
-    {
+    for (before, text, hint) in [
+        (true, NEWER, "run a newer program"),
+        (false, FOREIGN, "inbox_messages.consumer_name does not exist"),
+    ] {
         let (home, database) = (Home::new(), Database::new());
         let migrate = || home.run(&["migrate", "--database", &database.url()]);
         if before {

@@ -90,7 +90,7 @@ fn migrate(url: &str) {
     let migrate = |url: &str, more: &[&str]| home.run(&[&["migrate", "--database", url], more].concat());
     assert_prints(
         &migrate(url, &[]).expect(0),
-        &["created inbox_messages", &format!("in the database {}, version 3", name_of(url))],
+        &["created the inbox_ and outbox_ tables", &format!("in the database {}, version 4", name_of(url))],
     );
     assert!(migrate(&url.replacen("mysql:", "mariadb:", 1), &[]).expect(0).out.starts_with("nothing to do"));
     query(url, "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2");

@@ -44,7 +44,7 @@ fn one_url_serves_every_command_and_failures_default_to_the_database() {
     assert_prints(&run(&home, "doctor").expect(1), &["the broker's tables do not exist"]);
     assert_prints(
         &run(&home, "migrate").expect(0),
-        &["created the aftercommit_queue tables", "created inbox_messages"],
+        &["created the aftercommit_queue tables", "created the inbox_ and outbox_ tables"],
     );
     let script = home.run(&["migrate", "--print", "pgqueue", "--schema", &schema]).expect(0);
     query(&url, &script.out);

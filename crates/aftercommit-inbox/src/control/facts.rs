@@ -31,10 +31,7 @@ pub trait FactStore: Send + Sync {
     /// Counts the stored messages and the unpublished events. It reads each of them.
     async fn backlogs(&self) -> Result<Backlogs, StoreError>;
 
-    /// Replaces an instance's [conditions](Instance::conditions). They expire as its heartbeat does.
-    async fn record_conditions(&self, instance: &Instance) -> Result<(), StoreError>;
-
-    /// Records losses durably. One that begins at the same offset as a recorded one extends it.
+    /// Records losses durably. One that differs from a recorded one only in its last offset extends it.
     ///
     /// For the loss [of a whole source](Loss::of_source), it first marks the subscription's route as missing, if a relay of this
     /// database requires it. The relay then republishes the events since its last good check.
@@ -92,10 +89,8 @@ pub type Read<T> = Result<T, Unreadable>;
 pub struct Reports {
     /// The database's time.
     pub now: OffsetDateTime,
-    /// As [`ConsumerControl::instances`](super::ConsumerControl::instances), with their conditions.
+    /// As [`ConsumerControl::instances`](super::ConsumerControl::instances).
     pub instances: Read<Vec<Instance>>,
-    /// Whether those conditions are known.
-    pub conditions: Read<()>,
     /// The operators' pauses.
     pub pauses: Read<Vec<Pause>>,
     /// As [`ConsumerControl::activity`](super::ConsumerControl::activity).
@@ -117,7 +112,6 @@ impl Reports {
         Self {
             now,
             instances: Ok(Vec::new()),
-            conditions: Ok(()),
             pauses: Ok(Vec::new()),
             activity: Ok(Vec::new()),
             sources: Ok(Vec::new()),

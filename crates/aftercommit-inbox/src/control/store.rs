@@ -139,7 +139,7 @@ pub struct Instance {
     pub started_at: Option<OffsetDateTime>,
     /// Its last heartbeat. The store sets it.
     pub seen_at: Option<OffsetDateTime>,
-    /// What it observes. Only a [`FactStore`] records and reads them.
+    /// What it observes. An unresponsive instance has none.
     pub conditions: Vec<Condition>,
 }
 

@@ -24,7 +24,7 @@ pub enum Trigger {
 pub struct MissingRoute {
     /// The event type.
     pub event_type: Option<String>,
-    /// The schema version. A store may replace one that is not a number with any other such text.
+    /// The schema version.
     pub version: Option<String>,
 }
 
@@ -65,13 +65,15 @@ pub struct PendingReplay {
 }
 
 /// The part of a row that changes when it fails again, or when another message of its key arrives or ends. Only its store reads it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stamp {
     /// The time of its last failure, in the store's unit.
     pub failed_at: Option<i64>,
-    /// The stored form of its trigger.
-    pub mark: Option<i64>,
+    /// Its trigger.
+    pub trigger: Option<Trigger>,
+    /// Whether it is a dead letter that blocks its key wherever a retry does.
+    pub blocks_key: bool,
     /// Whether it is a dead letter.
     pub is_dead: bool,
     /// The dead letter of its key that has no successor yet.
@@ -134,7 +136,7 @@ pub trait AutoReplayStore: Send + Sync {
     /// Returns any `limit` of the source's unfinished rows.
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
 
-    /// Returns each distinct trigger of the source's rows. It also unblocks the keys whose dead letter another program has resolved.
+    /// Returns each distinct trigger of the source's rows.
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;
 
     /// Returns the first `limit` rows that have one of these triggers and at least the id `from`, in the order of their ids.

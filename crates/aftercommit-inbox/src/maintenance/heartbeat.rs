@@ -30,13 +30,6 @@ impl Maintenance {
             let blocked = held.observe(&self.subscription, self.health.held_behind());
             current.conditions.extend(blocked.map(|it| it.continuing(&instance.conditions)));
             if current != instance || Instant::now() >= due {
-                // A healthy instance has none, and writes nothing.
-                if (!current.conditions.is_empty() || !instance.conditions.is_empty())
-                    && let Some(facts) = store.facts()
-                    && let Err(error) = facts.record_conditions(&current).await
-                {
-                    tracing::debug!(error = %inert(chain(&error)), "failed to record the conditions");
-                }
                 instance = current;
                 due = self.settings.ticks.next(INTERVAL);
                 if let Err(error) = store.heartbeat(&instance).await {

@@ -1,5 +1,5 @@
 //! The stored form of conditions: a JSON object with each kind's `reason`, and `since` in seconds since 1970. A relay
-//! adds the member `target`, which earlier releases skip as an unknown kind.
+//! adds the member `target`.
 
 use aftercommit_core::BrokerIdentity;
 use aftercommit_core::facts::{Condition, ConditionKind, RelayHeartbeat};
@@ -7,7 +7,7 @@ use aftercommit_core::target::{DestinationLimit, RelayTarget};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-pub(super) fn encode(conditions: &[Condition]) -> String {
+pub(crate) fn encode(conditions: &[Condition]) -> String {
     to_json(conditions).to_string()
 }
 
@@ -19,7 +19,7 @@ fn to_json(conditions: &[Condition]) -> Value {
 }
 
 /// Skips the kinds of later releases.
-pub(super) fn decode(text: &str) -> Vec<Condition> {
+pub(crate) fn decode(text: &str) -> Vec<Condition> {
     let all: Value = serde_json::from_str(text).unwrap_or_default();
     let condition = |kind: &ConditionKind| {
         let entry = all.get(kind.as_str())?;

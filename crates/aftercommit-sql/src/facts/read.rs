@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::Loss;
+use aftercommit_core::facts::{Loss, LossKind};
 use aftercommit_core::{Fault, StoreError, chain};
-use aftercommit_inbox::control::Instance;
 use aftercommit_inbox::control::facts::Side::{self, Inbox, Outbox};
 use aftercommit_inbox::control::facts::{
     Backlogs, KnownRelay, KnownSource, Read, RecordedLoss, Reports, StoredBacklog, Unreadable,
@@ -12,10 +11,10 @@ use aftercommit_inbox::control::facts::{
 use aftercommit_inbox::failures::State;
 use time::OffsetDateTime;
 
-use super::{LOSS_KEY, conditions, is_running};
+use super::{conditions, is_running};
 use crate::control::{ControlTables, decode_activity, decode_instance, decode_pause};
 use crate::executor::{Database, Row, list, unless_unavailable};
-use crate::failures::{blockage, placeholders};
+use crate::failures::blockage;
 use crate::names::plain_name;
 use crate::{deployments, outbox_backlog};
 
@@ -25,17 +24,14 @@ pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
     let dialect = tables.0.dialect();
     let clock = &tables.0.dialect().clock;
     let times = |columns: &[&str]| list(columns.iter().copied().map(clock.micros_of));
-    let observed = format!(
-        "SELECT consumer_name, source, instance, conditions FROM {{conditions}} WHERE seen_at >= {}",
-        clock.ago(Instance::UNRESPONSIVE_AFTER)
-    );
     // A deduplicator has no broker, where messages could wait for it.
     let sources = format!(
         "SELECT consumer_name, source, {} FROM {{sources}} WHERE broker <> 'none' GROUP BY 1, 2 ORDER BY 1, 2",
         times(&["max(delivered_through)", "max(expires_at)"])
     );
     let losses = format!(
-        "SELECT {LOSS_KEY}, end_offset, {} FROM {{losses}} ORDER BY 1, 2, 3, 4",
+        "SELECT consumer_name, source, partition_name, first_offset, end_offset, {}, kind, is_certain = true FROM {{losses}} \
+         ORDER BY 1, 2, 3, 4",
         times(&["detected_at"])
     );
     let relays = format!(
@@ -45,7 +41,6 @@ pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
     );
     let queries = [
         (Inbox, "{instances}", tables.select_instances(None)),
-        (Inbox, "{conditions}", observed),
         (Inbox, "{pauses}", tables.select_pauses(None)),
         (Inbox, "{activity}", tables.select_activity()),
         (Inbox, "{sources}", sources),
@@ -53,16 +48,10 @@ pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
         (Outbox, "{relays}", relays),
         (Inbox, "{deployments}", deployments::SELECT.to_owned()),
     ];
-    let (now, [instances, observed, pauses, activity, sources, losses, relays, deployed]) =
+    let (now, [instances, pauses, activity, sources, losses, relays, deployed]) =
         read_each(&*tables.0, queries).await?;
     let mut reports = Reports::new(now);
-    reports.instances = decode(instances, |row| {
-        let mut instance = decode_instance(row);
-        let own = observed.iter().flatten().find(|it| it.0[..3] == row.0[..3]);
-        instance.conditions = own.map(|it| conditions::decode(&it.string(3))).unwrap_or_default();
-        instance
-    });
-    reports.conditions = observed.map(drop);
+    reports.instances = decode(instances, decode_instance);
     reports.pauses = decode(pauses, decode_pause);
     reports.activity = decode(activity, decode_activity);
     reports.sources = decode(sources, decode_source);
@@ -79,10 +68,9 @@ pub(super) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> 
     let stored = format!(
         "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \
          FROM (SELECT consumer_name || '' AS consumer, source, state, count(*) AS messages, {} AS oldest FROM {{failures}} \
-         WHERE {} GROUP BY 1, 2, 3) AS b ORDER BY 1, 2, 3",
+         GROUP BY 1, 2, 3) AS b ORDER BY 1, 2, 3",
         clock.micros_between("min(due_at)", clock.now),
         (clock.micros_of)("min(stored_at)"),
-        placeholders::is_message(),
     );
     let queries = [
         (Inbox, "{failures}", stored),
@@ -148,10 +136,9 @@ fn decode_source(row: &Row) -> KnownSource {
 
 fn decode_loss(row: &Row) -> RecordedLoss {
     let [first, end] = [3, 4].map(|column| row.int(column).unwrap_or_default());
-    let partition = row.string(2);
-    let uncertain = partition.strip_suffix(super::UNCERTAIN);
-    let mut loss = Loss::new(uncertain.unwrap_or(&partition), first..end);
-    loss.is_certain = uncertain.is_none();
+    let kind = row.text(6).and_then(LossKind::parse).unwrap_or(LossKind::Offsets);
+    let mut loss = Loss::of_kind(kind, row.string(2), first..end);
+    loss.is_certain = row.is_true(7);
     RecordedLoss::new(row.string(0), row.string(1), loss, row.time(5))
 }
 

@@ -22,7 +22,6 @@ use time::OffsetDateTime;
 
 pub(crate) use self::database::Admin;
 use self::moving::NewSource;
-use super::placeholders::is_message;
 use crate::executor::{Row, list};
 
 #[async_trait]
@@ -157,11 +156,8 @@ impl FailureAdmin for Admin {
     }
 
     async fn sources(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
-        let sql = format!(
-            "SELECT consumer_name || '', source, count(*) FROM {{failures}} WHERE {} GROUP BY 1, 2 ORDER BY 1, 2",
-            is_message()
-        );
-        Ok(self.read(&sql).await?.iter().map(|row| (row.string(0), row.string(1), row.count(2))).collect())
+        let sql = "SELECT consumer_name || '', source, count(*) FROM {failures} GROUP BY 1, 2 ORDER BY 1, 2";
+        Ok(self.read(sql).await?.iter().map(|row| (row.string(0), row.string(1), row.count(2))).collect())
     }
 
     async fn dead_letter(&self, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
@@ -180,7 +176,7 @@ impl FailureAdmin for Admin {
 impl Admin {
     /// Dead letters and the other rows have separate indexes. One statement reads both, so that a row that changes is seen once.
     async fn in_any_state(&self, columns: &str, query: &Query, order: &str) -> Result<Vec<Row>, StoreError> {
-        let filters = format!("{} AND {}", conditions::filters(&*self.0, query), is_message());
+        let filters = conditions::filters(&*self.0, query);
         let parts = ["=", "<>"].map(|is| {
             format!("SELECT {columns} FROM (SELECT * FROM {{failures}} WHERE state {is} 'dead' AND {filters} {order}) AS part")
         });

@@ -1,19 +1,27 @@
 //! The SQL of `AutoReplayStore`.
 
-use std::collections::BTreeSet;
-
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
+    AutoReplayStore, KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, Scope, Stamp, State, Trigger,
+    Unfinished,
 };
 use async_trait::async_trait;
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
-use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
-use super::{FailureTables, blocking_rows, changed_keys, duration, leasing, placeholders, successors};
-use crate::executor::{Dialect, Durability, Executor, Row, list};
+use super::{FailureTables, blocking_rows, changed_keys, duration, leasing, successors, triggers};
+use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+
+/// The values of the column `awaits`.
+pub(super) const TRAFFIC: &str = "traffic";
+pub(super) const ROUTE: &str = "route";
+
+/// The columns that [`read_trigger`] reads.
+const TRIGGER: &str = "awaits, event_type, route_version";
+
+/// The assignments that remove a row's trigger.
+pub(super) const NO_TRIGGER: &str = "awaits = NULL, route_version = NULL";
 
 const SEARCHING: &str = "looking for stored messages that can run again";
 const RUNNING: &str = "running stored messages again";
@@ -24,11 +32,10 @@ impl AutoReplayStore for FailureTables {
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
         let dialect = self.db.dialect();
         let sql = format!(
-            "SELECT id, state, {} FROM {{failures}} {} WHERE {} AND state IN ('waiting', 'retrying', 'early') AND {} LIMIT {limit}",
+            "SELECT id, state, {} FROM {{failures}} {} WHERE {} AND state IN ('waiting', 'retrying', 'early') LIMIT {limit}",
             failed_ago(dialect),
             dialect.using("by_consumer"),
             in_scope(dialect, scope),
-            placeholders::is_message(),
         );
         let unfinished = |row: &Row| {
             Some(Unfinished::new(row.int(0)?, State::parse(row.text(1)?)?, row.int(2).map(duration)))
@@ -39,21 +46,14 @@ impl AutoReplayStore for FailureTables {
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
         let dialect = self.db.dialect();
         let sql = format!(
-            "SELECT DISTINCT last_applied, state, event_type FROM {{failures}} \
-             WHERE {} AND state IN ('retrying', 'dead') AND last_applied < 0",
+            "SELECT DISTINCT {TRIGGER} FROM {{failures}} WHERE {} AND state IN ('retrying', 'dead') AND awaits IS NOT NULL",
             in_scope(dialect, scope)
         );
         let rows = self.db.select(SEARCHING, &sql, &[]).await?;
-        if rows.iter().any(|row| row.int(0).is_some_and(|mark| mark <= PLACEHOLDER)) {
-            self.delete_orphans(scope).await?;
-        }
         let mut triggers = Vec::new();
-        for row in &rows {
-            if let Some(mark) = row.int(0)
-                && let Some(state) = row.text(1).and_then(State::parse)
-                && let Some(trigger) = marks::trigger(mark, state, row.text(2))
-                && !triggers.contains(&trigger)
-            {
+        for trigger in rows.iter().filter_map(|row| read_trigger(row, 0)) {
+            // Rows of several event types may await traffic.
+            if !triggers.contains(&trigger) {
                 triggers.push(trigger);
             }
         }
@@ -114,7 +114,7 @@ impl AutoReplayStore for FailureTables {
     }
 
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
-        let sql = keep(self.db.dialect(), rows, "last_applied = NULL");
+        let sql = keep(self.db.dialect(), rows, NO_TRIGGER);
         self.db.change(KEEPING, &sql, Durability::Full).await.map(drop)
     }
 
@@ -122,7 +122,7 @@ impl AutoReplayStore for FailureTables {
         let changed = changed_keys::untracked(&mut *self.db.executor().await?, scope, rows).await?;
         if !changed.is_empty() {
             let dialect = self.db.dialect();
-            let assignments = format!("last_applied = NULL, {}", successors::assignment(dialect, None));
+            let assignments = format!("{NO_TRIGGER}, {}", successors::assignment(dialect, None));
             self.db.change(KEEPING, &keep(dialect, &changed, &assignments), Durability::Full).await?;
         }
         Ok(changed)
@@ -132,38 +132,10 @@ impl AutoReplayStore for FailureTables {
 /// Changes those of the rows that are still dead letters with a trigger.
 fn keep(dialect: &Dialect, rows: &[i64], assignments: &str) -> String {
     format!(
-        "UPDATE {{failures}} {} SET {assignments} WHERE id IN ({}) AND state || '' = 'dead' AND last_applied < 0",
+        "UPDATE {{failures}} {} SET {assignments} WHERE id IN ({}) AND state || '' = 'dead' AND awaits IS NOT NULL",
         dialect.using("PRIMARY"),
         list(rows)
     )
-}
-
-impl FailureTables {
-    /// Deletes the placeholders whose dead letter was resolved by an earlier release or with SQL.
-    async fn delete_orphans(&self, scope: &Scope) -> Result<(), StoreError> {
-        const CALL: &str = "unblocking the keys of resolved dead letters";
-        let dialect = self.db.dialect();
-        let find = format!(
-            "SELECT id FROM {{failures}} AS p WHERE {} AND {} \
-             AND NOT EXISTS (SELECT 1 FROM {{failures}} AS d WHERE d.id = {} AND d.state || '' = 'dead')",
-            in_scope(dialect, scope),
-            placeholders::is_placeholder(),
-            placeholders::dead_letter_of("p.last_applied"),
-        );
-        if self.db.select(CALL, &find, &[]).await?.is_empty() {
-            return Ok(());
-        }
-        let mut db = self.db.executor().await?;
-        let ids = |rows: Vec<Row>| BTreeSet::from_iter(rows.iter().filter_map(|row| row.int(0)));
-        let found = ids(db.write(CALL, &find, &[]).await?);
-        let keys = lock_keys(&mut *db, &format!("id IN ({})", list(&found))).await?;
-        // A replayed dead letter may have died again before its key was locked, and then relies on the same placeholder.
-        let orphans = &found & &ids(db.write(CALL, &find, &[]).await?);
-        let delete = dialect.delete("{failures}", "PRIMARY", "id", orphans.iter().map(i64::to_string));
-        let sql = format!("{delete}; {}", delete_empty_keys(dialect, &keys, "owner IS NULL"));
-        db.write(CALL, &sql, &[]).await?;
-        db.commit(CALL, Durability::Unsynced).await
-    }
 }
 
 fn failed_ago(dialect: &Dialect) -> String {
@@ -172,23 +144,42 @@ fn failed_ago(dialect: &Dialect) -> String {
 
 fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
     let Trigger::Route(route) = trigger else {
-        return format!(
-            "state = 'retrying' AND last_applied = {PROVISIONAL_RETRY} OR state = 'dead' AND last_applied = {PROVISIONAL_DEAD}"
-        );
+        return format!("awaits = '{TRAFFIC}'");
     };
-    let event_type = route.event_type.as_deref().map(|name| format!("= {}", dialect.search_text(name)));
+    let equals = |column: &str, value: Option<&str>| match value {
+        Some(value) => format!("{column} = {}", dialect.search_text(value)),
+        None => format!("{column} IS NULL"),
+    };
     format!(
-        "state = 'dead' AND last_applied = {} AND event_type {}",
-        list(marks::of(trigger, State::Dead)),
-        event_type.as_deref().unwrap_or("IS NULL")
+        "awaits = '{ROUTE}' AND {} AND {}",
+        equals("event_type", route.event_type.as_deref()),
+        equals("route_version", route.version.as_deref())
     )
+}
+
+/// The values of the columns `awaits` and `route_version`.
+pub(super) fn trigger_values(trigger: Option<Trigger>) -> [Value; 2] {
+    match trigger {
+        Some(Trigger::Route(route)) => [Value::text(ROUTE), Value::Text(route.version)],
+        Some(_) => [Value::text(TRAFFIC), Value::Text(None)],
+        None => [Value::Text(None), Value::Text(None)],
+    }
+}
+
+fn read_trigger(row: &Row, first_column: usize) -> Option<Trigger> {
+    if row.text(first_column)? == TRAFFIC {
+        return Some(Trigger::Traffic);
+    }
+    let event_type = row.text(first_column + 1).map(str::to_owned);
+    let version = row.text(first_column + 2).map(str::to_owned);
+    Some(Trigger::Route(MissingRoute::new(event_type, version)))
 }
 
 /// The columns of the [stamp](PendingReplay::stamp) of row `f`. A message of a dead letter's key is recorded as a successor before it
 /// runs, and leaves the key's rows when it ends.
 fn stamp(dialect: &Dialect) -> String {
     format!(
-        "{}, last_applied, CASE WHEN state = 'dead' THEN 1 ELSE 0 END, {}, ({})",
+        "{}, blocks_key = true, CASE WHEN state = 'dead' THEN 1 ELSE 0 END, {}, ({}), {TRIGGER}",
         (dialect.clock.micros_of)("last_failed_at"),
         successors::awaiting(dialect, "f.key_id"),
         first_waiting(dialect, "id", "f.key_id", IN_ORDER, 1)
@@ -198,10 +189,11 @@ fn stamp(dialect: &Dialect) -> String {
 fn read_stamp(row: &Row, first_column: usize) -> Stamp {
     let mut stamp = Stamp::default();
     stamp.failed_at = row.int(first_column);
-    stamp.mark = row.int(first_column + 1);
+    stamp.blocks_key = row.is_true(first_column + 1);
     stamp.is_dead = row.int(first_column + 2) == Some(1);
     stamp.awaits_successor = row.int(first_column + 3);
     stamp.first_unfinished = row.int(first_column + 4);
+    stamp.trigger = read_trigger(row, first_column + 5);
     stamp
 }
 
@@ -235,12 +227,11 @@ async fn make_due<'a>(
     for row in rows.iter().filter(|row| free.contains(&row.key_id)) {
         let is_unchanged = |it: &&Row| it.int(0) == Some(row.id) && read_stamp(it, 3) == row.stamp;
         let Some(current) = current.iter().find(is_unchanged) else { continue };
-        let Some((state, attempts)) = marks::replay(row, current.small_count(2)) else { continue };
+        let Some((state, attempts)) = triggers::replay(row, current.small_count(2)) else { continue };
         sql.push(update_row(dialect, row, state, attempts));
         sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, attempts)));
         changed.push(row);
     }
-    sql.push(placeholders::delete(dialect, &Vec::from_iter(changed.iter().map(|row| row.id))));
     sql.push(delete_empty_keys(dialect, &locked, "owner IS NULL"));
     db.write(RUNNING, &sql.join("; "), &[]).await?;
     Ok(changed)
@@ -249,11 +240,12 @@ async fn make_due<'a>(
 fn update_row(dialect: &Dialect, row: &PendingReplay, state: State, attempts: u32) -> String {
     let id = row.id;
     let mut item = HistoryItem::action(REPLAYED);
-    item.reason = Some(marks::reason(row).to_owned());
+    item.reason = Some(triggers::reason(row).to_owned());
     // Where keys do not block, the due times order a key's rows, and only its first ones are leased with this change.
     let due = if state == State::Waiting { "stored_at" } else { dialect.clock.now };
     format!(
-        "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, last_applied = NULL, {} WHERE id = {id}",
+        "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, {NO_TRIGGER}, blocks_key = false, {} \
+         WHERE id = {id}",
         dialect.using("PRIMARY"),
         state.as_str(),
         due,

@@ -1,11 +1,11 @@
 //! Counts the messages that wait behind failed ones.
 
 use aftercommit_core::key_rule::keyless_partition;
-use aftercommit_inbox::failures::{Blockage, State, Trigger};
+use aftercommit_inbox::failures::{Blockage, State};
 
-use super::keys::{IN_ORDER, first_dead, first_waiting};
-use super::marks::{self, PLACEHOLDER};
-use super::{duration, placeholders};
+use super::auto_replays::ROUTE;
+use super::duration;
+use super::keys::{IN_ORDER, first_blocking, first_dead, first_waiting};
 use crate::executor::{Dialect, Row, list};
 
 /// Keeps a planner from merging a subquery into its parent, which would repeat its lookups wherever their columns are used.
@@ -24,7 +24,7 @@ pub(crate) fn query(dialect: &Dialect, selected: &str) -> String {
         dialect.to_integer(&format!("sum(behind) OVER ({per_source})")),
         blockers(dialect, selected),
     );
-    let of_blocker = ["message_id", "last_error", "state", "last_applied", "message_key"]
+    let of_blocker = ["message_id", "last_error", "state", "awaits", "message_key"]
         .map(|column| format!("(SELECT {column} FROM {{failures}} AS f WHERE f.id = r.blocker)"));
     format!(
         "SELECT consumer_name, source, messages, blocked_keys, {}, blocker, behind, {} FROM ({ranked}) AS r WHERE place = 1 ORDER BY 1, 2",
@@ -41,18 +41,16 @@ fn blockers(dialect: &Dialect, selected: &str) -> String {
         "SELECT consumer_name, source, key_id AS wanted, count(*) AS behind, min(id) AS first_row, min(due_at) AS since \
          FROM {{failures}} WHERE state = 'waiting' AND {selected} GROUP BY 1, 2, 3"
     );
-    let id_or_mark = format!("CASE WHEN last_applied <= {PLACEHOLDER} THEN last_applied ELSE id END");
-    let head = first_waiting(dialect, &id_or_mark, "g.wanted", IN_ORDER, 1);
+    let head = first_waiting(dialect, "id", "g.wanted", IN_ORDER, 1);
     let with_head = format!("SELECT g.*, ({head}) AS head FROM ({waiting}) AS g {EVALUATE_ONCE}");
-    let provisional =
-        format!("SELECT d.id FROM {{failures}} AS d WHERE d.id = {}", placeholders::dead_letter_of("w.head"));
+    let blocking = first_blocking(dialect, "w.wanted");
     let is_idle = format!(
         "SELECT k.owner IS NULL AND k.due_at > {} FROM {{failure_keys}} AS k WHERE k.key_id = w.wanted",
         dialect.clock.now
     );
     let dead = first_dead(dialect, "w.wanted");
     format!(
-        "SELECT consumer_name, source, behind, since, CASE WHEN head <= {PLACEHOLDER} THEN ({provisional}) \
+        "SELECT consumer_name, source, behind, since, CASE WHEN {blocking} < first_row THEN {blocking} \
          WHEN head < first_row THEN head WHEN ({is_idle}) AND {dead} < first_row THEN {dead} END AS blocker \
          FROM ({with_head}) AS w {EVALUATE_ONCE}"
     )
@@ -66,14 +64,13 @@ pub(crate) fn decode(row: &Row) -> Blockage {
     it.keys = row.count(3);
     it.waited = duration(row.int(4).unwrap_or_default());
     let state = row.text(9).and_then(State::parse).unwrap_or(State::Dead);
-    let trigger = row.int(10).and_then(|mark| marks::trigger(mark, state, None));
     let blocker = &mut it.blocker;
     blocker.position = row.int(5).unwrap_or_default();
     blocker.message_id = row.text(7).map(str::to_owned);
     blocker.error = row.text(8).map(str::to_owned);
     blocker.messages = row.count(6);
     blocker.is_dead = state == State::Dead;
-    blocker.lacks_route = matches!(trigger, Some(Trigger::Route(_)));
+    blocker.lacks_route = row.text(10) == Some(ROUTE);
     blocker.is_keyless = row.bytes(11).is_some_and(|key| keyless_partition(&key).is_some());
     it
 }

@@ -1,6 +1,7 @@
 //! The SQL of [`changed_keys`](super::changed_keys).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
@@ -24,17 +25,28 @@ pub(super) fn listing(dialect: &Dialect, scope: &Scope, Page { ids, limit }: &Pa
         // With an equality, a planner could scan the primary key, past every dead letter.
         format!("consumer_name IN ({consumer}, {consumer}) ORDER BY consumer_name DESC,")
     };
-    let queries = blocking_states(scope).iter().map(|state| {
+    let select = |index: &str, rows: &str| {
         format!(
             "SELECT * FROM (SELECT id, CASE WHEN source = {source} AND {has_other_rule} THEN size END AS unread \
-             FROM {{failures}} {} WHERE state = '{}' AND id >= {} AND id < {} AND {in_order} id DESC LIMIT {limit}) AS f",
-            dialect.using("by_consumer"),
-            state.as_str(),
-            ids.start,
-            ids.end
+             FROM {{failures}} {} WHERE {rows} DESC LIMIT {limit}) AS f",
+            dialect.using(index)
         )
-    });
-    Vec::from_iter(queries).join(" UNION ALL ")
+    };
+    let Range { start, end } = ids;
+    let mut queries = Vec::new();
+    for state in blocking_states(scope) {
+        let rows = format!("state = '{}' AND id >= {start} AND id < {end} AND {in_order} id", state.as_str());
+        queries.push(select("by_consumer", &rows));
+    }
+    if !scope.dead_letters_block {
+        // Only the index of these few dead letters matches the conditions.
+        let rows = format!(
+            "blocks_key = true AND key_id >= '' AND consumer_name || '' = {consumer} AND id + 0 >= {start} AND id + 0 < {end} \
+             ORDER BY id + 0"
+        );
+        queries.push(select("blocking", &rows));
+    }
+    queries.join(" UNION ALL ")
 }
 
 /// The condition that a row was not stored under the scope's key rule.
@@ -87,7 +99,7 @@ impl BlockingRows for dyn Executor + '_ {
             "WITH k (key_id) AS ({}) SELECT k.key_id, ({}), {} FROM k",
             dialect.rows(keys.iter().map(|key| (dialect.text)(&key.to_string()))),
             first_waiting(dialect, "id", "k.key_id", IN_ORDER, 1),
-            blocking_dead_letter(dialect, scope)
+            blocking_dead_letter(dialect, scope, "k.key_id")
         );
         let first =
             |row: &Row| Some((KeyId::parse(row.text(0)?)?, row.int(1).into_iter().chain(row.int(2)).min()?));

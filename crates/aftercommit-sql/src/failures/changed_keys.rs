@@ -16,7 +16,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::{envelope, marks};
+use super::{envelope, triggers};
 
 /// Every refresh lists these, which are usually all. Higher ids alone would miss replays and late commits.
 pub(super) const NEWEST: Page = Page { ids: 0..i64::MAX, limit: 128 };
@@ -59,7 +59,7 @@ pub(super) struct Loaded {
 /// The queries, each of which is a transaction of its own.
 #[async_trait]
 pub(super) trait BlockingRows: Send {
-    /// Lists at least the page of the consumer's rows in the [`blocking_states`], in any order.
+    /// Lists at least the page of the consumer's rows that are in the [`blocking_states`] or have `blocks_key`, in any order.
     async fn list(&mut self, scope: &Scope, page: &Page) -> Result<Vec<Listed>, StoreError>;
 
     async fn load(&mut self, ids: &[i64], with_bodies: bool) -> Result<Vec<Loaded>, StoreError>;
@@ -279,8 +279,9 @@ pub(super) async fn untracked<D: BlockingRows + ?Sized>(
     rows: &[PendingReplay],
 ) -> Result<Vec<i64>, StoreError> {
     let Some(rule) = scope.key_rule.as_deref() else { return Ok(Vec::new()) };
-    let rows =
-        Vec::from_iter(rows.iter().filter(|row| row.has_other_rule && marks::can_be_overtaken(scope, row)));
+    let rows = Vec::from_iter(
+        rows.iter().filter(|row| row.has_other_rule && triggers::can_be_overtaken(scope, row)),
+    );
     let mut changed = Vec::new();
     for batch in rows.chunks(rows_per_load(rows.iter().map(|row| row.size))) {
         let ids = Vec::from_iter(batch.iter().map(|row| row.id));

@@ -1,7 +1,7 @@
 //! The columns `message_key` and `envelope`.
 //!
 //! `message_key` has the ordering key, so that its index serves a search by key. If the message's own key differs, the envelope has it.
-//! A consumer begins the envelope with the fields `key_rule` and `partition`, which earlier releases lack and ignore.
+//! A consumer begins the envelope with the fields `key_rule` and `partition`. A row that an operator imported has neither, nor may an old one.
 
 use aftercommit_core::{HeaderValue, Message, message};
 use aftercommit_inbox::failures::{Record, Scope};

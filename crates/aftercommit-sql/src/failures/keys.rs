@@ -50,7 +50,7 @@ pub(super) struct Order {
     index: &'static str,
 }
 
-pub(super) const IN_ORDER: Order = Order { columns: "sequence, id", index: "waiting_in_order" };
+pub(super) const IN_ORDER: Order = Order { columns: "gap_sequence, id", index: "waiting_in_order" };
 pub(super) const BY_DUE: Order = Order { columns: "due_at, id", index: "waiting_by_due" };
 
 /// A query for the first waiting rows of a key.
@@ -102,9 +102,21 @@ pub(super) fn key_ids(rows: &[Row]) -> Vec<KeyId> {
     rows.iter().filter_map(|row| KeyId::parse(row.text(0)?)).collect()
 }
 
-/// The id of the dead letter that blocks key row `k`, if any.
-pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope) -> String {
-    if scope.dead_letters_block { first_dead(dialect, "k.key_id") } else { "NULL".to_owned() }
+/// The id of a key's oldest dead letter that blocks it wherever a retry does. The sum keeps a planner from scanning the primary key.
+pub(super) fn first_blocking(dialect: &Dialect, key: &str) -> String {
+    let index = dialect.using("blocking");
+    format!("(SELECT min(id + 0) FROM {{failures}} {index} WHERE blocks_key = true AND key_id = {key})")
+}
+
+/// The id of the dead letter that blocks a key, if any.
+pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope, key: &str) -> String {
+    if scope.dead_letters_block {
+        first_dead(dialect, key)
+    } else if scope.blocks_keys {
+        first_blocking(dialect, key)
+    } else {
+        "NULL".to_owned()
+    }
 }
 
 /// Releases the locked keys that match the condition: deletes those without rows, and makes the others due when their next row is.
@@ -119,7 +131,7 @@ pub(super) fn reschedule(
     let first = |column, order| first_waiting(dialect, column, "k.key_id", order, 1);
     let now = dialect.clock.now;
     let recheck = dialect.clock.after(DEAD_RECHECK);
-    let dead = blocking_dead_letter(dialect, scope);
+    let dead = blocking_dead_letter(dialect, scope, "k.key_id");
     let [due_at, id] = ["due_at", "id"].map(|column| {
         let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first(column, order));
         format!(
@@ -135,7 +147,7 @@ pub(super) fn reschedule(
             .map_or_else(String::new, |latest| format!("WHEN ({latest}) <= {now} THEN NULL"));
         (format!("CASE {all_are_due} WHEN {due_at} > {now} THEN {due_at} END"), "first_id".to_owned())
     };
-    let sequence = first("sequence", IN_ORDER);
+    let sequence = first("gap_sequence", IN_ORDER);
     let delete = delete_empty_keys(dialect, keys, condition);
     let by_key = dialect.using("PRIMARY");
     let keys = has_key(keys);

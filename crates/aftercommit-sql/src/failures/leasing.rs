@@ -228,7 +228,7 @@ fn select_keys(dialect: &Dialect, scope: &Scope) -> String {
     format!(
         "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id, {} \
          FROM {{failure_keys}} AS k",
-        blocking_dead_letter(dialect, scope),
+        blocking_dead_letter(dialect, scope, "k.key_id"),
         (dialect.clock.micros_of)("due_at"),
     )
 }
@@ -246,7 +246,7 @@ fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {
 
 fn heads_of(dialect: &Dialect, keys: &[(LeasedKey, Rule)], per_key: usize) -> String {
     let columns = format!(
-        "id, sequence, size, due_at <= {}, state = 'retrying', message_key IS NOT NULL",
+        "id, gap_sequence, size, due_at <= {}, state = 'retrying', message_key IS NOT NULL",
         dialect.clock.now
     );
     let mut queries = Vec::new();
@@ -280,7 +280,7 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
     let Some(((_, first), others)) = chosen.split_first() else { return Ok(Vec::new()) };
     // With a parameter, PostgreSQL sends the bodies in binary instead of hexadecimal.
     let sql = format!(
-        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} AND last_applied >= 0 THEN last_applied END \
+        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} THEN gap_last_applied END \
          FROM {{failures}} WHERE id IN ($1, {})",
         db.dialect().clock.now,
         list(others.iter().map(|(_, id)| id)),

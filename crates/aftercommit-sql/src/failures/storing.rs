@@ -10,8 +10,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::keys::{first_dead, has_waiting, key_ids, reschedule};
-use super::{envelope, marks, placeholders, successors};
+use super::keys::{blocking_dead_letter, has_waiting, key_ids, reschedule};
+use super::{auto_replays, envelope, successors, triggers};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -144,8 +144,13 @@ pub(crate) async fn store(
     columns.identity(record, key);
     columns.set("state", format!("'{}'", transition.state().as_str()));
     columns.set("due_at", dialect.clock.after(transition.delay.unwrap_or_default()));
-    columns.set("sequence", gap.map_or(0, |gap| gap.sequence));
-    columns.bind("last_applied", Value::Int(marks::after(transition)));
+    columns.set("gap_sequence", gap.map_or(0, |gap| gap.sequence));
+    columns.bind("gap_last_applied", Value::Int(gap.map(|gap| gap.last_applied)));
+    let [awaits, route_version] = auto_replays::trigger_values(triggers::after(transition));
+    columns.bind("awaits", awaits);
+    columns.bind("route_version", route_version);
+    let is_provisional_with_key = triggers::is_provisional_with_key(record, transition);
+    columns.set("blocks_key", is_provisional_with_key && scope.blocks_keys);
     if let Some(attempt) = &transition.attempt {
         let is_provisional = transition.trigger == Some(Trigger::Traffic);
         columns.attempt(dialect, attempt, scope.blocks_keys && gap.is_none(), is_provisional);
@@ -180,14 +185,11 @@ pub(crate) async fn store(
     if may_have_successor {
         successors::record_waiting(db, &[key]).await?;
     }
-    let is_provisional_dead = marks::after(transition) == Some(marks::PROVISIONAL_DEAD);
-    let provisional = row.filter(|_| is_provisional_dead && record.ordering_key.is_some());
-    if let Some(row) = provisional.filter(|_| !scope.blocks_keys) {
+    if let Some(row) = row
+        && is_provisional_with_key
+        && !scope.blocks_keys
+    {
         successors::record_all(db, row, key).await?;
-    } else if let Some(row) = provisional.filter(|_| !scope.dead_letters_block) {
-        // The key's row is missing if the lease has expired and an operator has changed its last message.
-        let lock = lock_key(dialect, scope, key, record.partition, None, None);
-        db.write(CALL, &format!("{lock}; {}", placeholders::insert(dialect, row)), &[]).await?;
     }
     db.commit(CALL, Durability::Full).await
 }
@@ -225,12 +227,7 @@ fn lock_key(
 }
 
 fn is_blocked(dialect: &Dialect, scope: &Scope, key: &str) -> String {
-    let has_waiting = has_waiting(dialect, key);
-    if scope.dead_letters_block {
-        format!("{has_waiting} OR {} IS NOT NULL", first_dead(dialect, key))
-    } else {
-        has_waiting
-    }
+    format!("{} OR {} IS NOT NULL", has_waiting(dialect, key), blocking_dead_letter(dialect, scope, key))
 }
 
 pub(crate) async fn blocked(

@@ -10,7 +10,6 @@ use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{KeyId, Record};
 
 use super::keys::{IN_ORDER, first_waiting};
-use super::placeholders;
 use crate::executor::{Dialect, Executor, list};
 
 const CALL: &str = "recording the message that follows a dead letter";
@@ -66,10 +65,8 @@ pub(super) async fn record_waiting(db: &mut dyn Executor, keys: &[KeyId]) -> Res
     }
     let dialect = db.dialect();
     let wanted = dialect.rows(keys.iter().map(|key| (dialect.text)(&key.to_string())));
-    // A placeholder is no successor. Its dead letter gets one when it has run again.
-    let id = format!("CASE WHEN {} THEN id END", placeholders::is_message());
     let [row, message] =
-        [id.as_str(), "message_id"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
+        ["id", "message_id"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
     let find = format!(
         "WITH w (wanted) AS ({wanted}) SELECT {}, ({row}), ({message}) FROM w",
         awaiting(dialect, "w.wanted")

@@ -125,7 +125,6 @@ async fn bad_message_runs_once_more_and_stays_dead<S: Store>(database: &Database
     stop(running).await;
 }
 
-/// The lookup of a blocked key is that of the earlier releases, which know nothing of such dead letters.
 async fn provisional_dead_letter_blocks_its_key_until_it_is_resolved<S: Store>(database: &Database<S>) {
     for is_deleted_with_sql in [false, true] {
         let it = harness(database, retry().blocking_keys()).await;

@@ -16,13 +16,13 @@ use crate::harness::{Harness, Mode, message, stop};
 use crate::producer_store::{ProducerStore, event, publish_ids};
 
 on_each_database!(
-    script_creates_and_upgrades_to_the_schema_of_migrate,
+    script_creates_the_schema_of_migrate,
     script_refuses_a_table_of_the_application,
     truncated_tables_work_after_migrate,
 );
 
 /// Runs each script as one migration of `sqlx migrate`.
-async fn run_scripts(conn: &mut impl Migrate, scripts: &[&str]) -> Result<(), MigrateError> {
+pub(crate) async fn run_scripts(conn: &mut impl Migrate, scripts: &[&str]) -> Result<(), MigrateError> {
     let folder = tempfile::tempdir().unwrap();
     for (version, script) in (1..).zip(scripts) {
         std::fs::write(folder.path().join(format!("{version}_aftercommit.sql")), script).unwrap();
@@ -30,12 +30,14 @@ async fn run_scripts(conn: &mut impl Migrate, scripts: &[&str]) -> Result<(), Mi
     Migrator::new(folder.path()).await?.run_direct(None, conn, false).await
 }
 
-trait Catalog: ProducerStore<Connection: Migrate> {
+pub(crate) trait Catalog: ProducerStore<Connection: Migrate> {
     const TABLES: &str =
         "SELECT concat(table_name) FROM information_schema.tables WHERE table_schema = '{s}' ORDER BY 1";
     /// A query for the definition of the table `{t}`, in its last column.
     const DEFINITION: &str;
     const TRUNCATE: &str = "TRUNCATE {s}.{t};";
+    /// Whether the script runs on tables of its own version.
+    const CAN_REPEAT_SCRIPT: bool = true;
 
     async fn script(&self, prefix: &str) -> String;
 
@@ -112,6 +114,7 @@ impl Catalog for SqliteInbox {
     const DEFINITION: &str = "SELECT concat(name, sql) FROM sqlite_schema WHERE tbl_name = '{t}' \
         UNION ALL SELECT concat(seq) FROM sqlite_sequence WHERE name = '{t}' ORDER BY 1;";
     const TRUNCATE: &str = "DELETE FROM {t}; DELETE FROM sqlite_sequence;";
+    const CAN_REPEAT_SCRIPT: bool = false;
 
     async fn script(&self, prefix: &str) -> String {
         SqliteInboxOptions::default().table_prefix(prefix).unwrap().migration_sql()
@@ -126,7 +129,7 @@ impl Catalog for SqliteInbox {
     }
 }
 
-async fn script_creates_and_upgrades_to_the_schema_of_migrate<S: Catalog>(database: &Database<S>) {
+async fn script_creates_the_schema_of_migrate<S: Catalog>(database: &Database<S>) {
     let store = &database.store;
     let (migrated, script) = (store.definitions().await, store.script("").await);
     store.execute(&store.for_each_table("DROP TABLE {s}.{t};").await).await;
@@ -136,8 +139,13 @@ async fn script_creates_and_upgrades_to_the_schema_of_migrate<S: Catalog>(databa
     store.check().await.unwrap();
 
     database.insert_records("billing", ["kept"]).await;
-    store.execute("DROP TABLE {s}.outbox_scheduled").await;
-    run_scripts(&mut conn, &[&script, &script]).await.unwrap();
+    let repeated = run_scripts(&mut conn, &[&script, &script]).await;
+    if S::CAN_REPEAT_SCRIPT {
+        repeated.unwrap();
+    } else {
+        let error = repeated.unwrap_err().to_string();
+        assert!(error.contains("already have version 4"), "{error}");
+    }
     assert_eq!(store.definitions().await, migrated);
     database.sandbox.migrate(store).await.unwrap();
     assert_eq!(store.definitions().await, migrated);
@@ -181,7 +189,6 @@ async fn postgres_script_upgrades_released_tables_later_on_the_search_path() {
     let path = format!("{0}_app,{0}", sandbox.schema());
     let mut conn = sandbox.server().options([("search_path", path)]).connect().await.unwrap();
     run_scripts(&mut conn, &[&PgInboxOptions::default().migration_sql()]).await.unwrap();
-    assert_eq!(store.pending_tables().await.unwrap(), [""; 0]);
     store.check().await.unwrap();
     assert_eq!(store.outbox().backlog().await.unwrap().pending, 1);
     sandbox.execute("DROP TABLE {s}_app._sqlx_migrations; DROP SCHEMA {s}_app").await.unwrap();

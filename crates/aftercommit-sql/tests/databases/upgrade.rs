@@ -1,37 +1,232 @@
-//! Upgrades from schema 3, with the data that release e5521bf wrote into `tests/compat`.
+//! The migration from schema 3 to schema 4.
 
 use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Fault, InboxStore, LeaseStore as _, Session};
+use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_outbox::OutboxStore;
-use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
+use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox, SqliteInboxOptions};
+use sqlx::AssertSqlSafe;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
-use crate::database::{HOUR, SqlStore, billing, key};
-use crate::sandbox::postgres;
+use crate::database::{Database, HOUR, SqlStore, billing, key};
+use crate::migrations::{Catalog, run_scripts};
+use crate::producer_store::{event, publish_ids};
+use crate::sandbox::postgres::Sandbox;
 
-const ADDED: [&str; 21] = [
-    "inbox_leases",
-    "inbox_retention",
-    "inbox_archive",
-    "inbox_failures",
-    "inbox_failure_keys",
-    "inbox_aggregates",
-    "inbox_sources",
-    "inbox_pauses",
-    "inbox_instances",
-    "outbox_scheduled",
-    "inbox_activity",
-    "inbox_audit",
-    "outbox_routes",
-    "inbox_successes",
-    "inbox_mirror",
-    "inbox_conditions",
-    "inbox_losses",
-    "outbox_relays",
-    "inbox_discards",
-    "inbox_deployments",
-    "inbox_rebuilds",
-];
+on_each_database!(
+    migrate_turns_marks_into_columns,
+    script_turns_marks_into_columns,
+    running_consumer_or_relay_refuses_the_upgrade,
+    missing_table_of_schema_3_is_created_unless_it_was_required,
+);
+
+/// Replaces the tables with those of schema 3, which the script creates before it alters them.
+async fn downgrade<S: Catalog>(store: &S) {
+    let script = store.script("").await;
+    let (creation, rest) = script.split_once("-- An unknown column").unwrap();
+    let record_versions = &rest[rest.rfind("INSERT INTO").unwrap()..];
+    store.execute(&store.for_each_table("DROP TABLE {s}.{t};").await).await;
+    store.execute(&[creation, record_versions].concat()).await;
+    store.execute("DELETE FROM {s}.inbox_schema_versions WHERE version = 4").await;
+}
+
+/// Rows as release 0.4.0 writes them. The keys `blocked` and `alone` have a placeholder, and `orphan` one whose dead letter is gone.
+const MARKED: &str = "
+    INSERT INTO {s}.inbox_failures (id, key_id, state, sequence, last_applied, fingerprint, consumer_name, source, size, envelope, stored_at)
+    VALUES (1, 'retry', 'retrying', 0, -1, '1', COMMON), (2, 'by_hand', 'dead', 0, -1, '2', COMMON),
+        (3, 'blocked', 'dead', 0, -2, '3', COMMON), (4, 'blocked', 'waiting', 0, NULL, '4', COMMON),
+        (5, 'blocked', 'retrying', -1, -1099511627779, 'placeholder-3', COMMON),
+        (6, 'alone', 'dead', 0, NULL, '6', COMMON), (7, 'alone', 'retrying', -1, -1099511627782, 'placeholder-6', COMMON),
+        (8, 'orphan', 'waiting', 0, NULL, '8', COMMON), (9, 'orphan', 'retrying', -1, -1099511627876, 'placeholder-100', COMMON),
+        (10, 'unordered', 'dead', 0, -2, '10', COMMON), (11, 'route', 'dead', 0, -16, '11', COMMON),
+        (12, 'route', 'dead', 0, -17, '12', COMMON), (13, 'route', 'dead', 0, -18, '13', COMMON),
+        (14, 'route', 'dead', 0, -4294967313, '14', COMMON), (15, 'early', 'early', 7, 0, '15', COMMON);
+    INSERT INTO {s}.inbox_failure_keys (key_id, consumer_name, source, due_at)
+    VALUES ('retry', 'c', 's', NEVER), ('blocked', 'c', 's', NEVER), ('alone', 'c', 's', NEVER), ('orphan', 'c', 's', NEVER);
+    INSERT INTO {s}.inbox_losses VALUES ('c', 's', 'part 0', 10, 20, PAST), ('c', 's', 'part 0 (possibly)', 10, 30, PAST),
+        ('c', 's', 'the whole source (possibly)', 0, 0, PAST), ('c', 's', 'no snapshot (possibly)', -1, -1, PAST),
+        ('c', 's', 'one row differs', -2, -2, PAST)";
+
+async fn insert_marks<S: Catalog>(store: &S) {
+    let rows = MARKED.replace("COMMON", "'c', 's', 0, '', PAST");
+    store
+        .execute(&rows.replace("PAST", &S::time("2020-01-01")).replace("NEVER", &S::time("2120-01-01")))
+        .await;
+}
+
+async fn assert_marks_are_columns<S: Catalog>(store: &S) {
+    let failures = "SELECT concat_ws(' ', id, gap_sequence, gap_last_applied, awaits, route_version, \
+        CASE WHEN blocks_key THEN 'blocks' END) FROM {s}.inbox_failures ORDER BY id";
+    assert_eq!(
+        store.texts(failures).await,
+        [
+            "1 0 traffic",
+            "2 0",
+            "3 0 traffic blocks",
+            "4 0",
+            "6 0 blocks",
+            "8 0",
+            "10 0 traffic",
+            "11 0 route",
+            "12 0 route other",
+            "13 0 route 0",
+            "14 0 route 4294967295",
+            "15 7 0"
+        ]
+    );
+    let keys = format!(
+        "SELECT concat_ws(' ', key_id, CASE WHEN due_at < {} THEN 'due' END) FROM {{s}}.inbox_failure_keys ORDER BY key_id",
+        S::time("2120-01-01")
+    );
+    assert_eq!(store.texts(&keys).await, ["blocked due", "orphan due", "retry"]);
+    let losses = "SELECT concat_ws(', ', kind, partition_name, first_offset, end_offset, CASE WHEN is_certain THEN 'certain' END) \
+        FROM {s}.inbox_losses ORDER BY kind, end_offset";
+    assert_eq!(
+        store.texts(losses).await,
+        [
+            "difference, one row differs, 0, 0, certain",
+            "gap, no snapshot, 0, 0",
+            "offsets, part 0, 10, 20, certain",
+            "offsets, part 0, 10, 30",
+            "source, the whole source, 0, 0"
+        ]
+    );
+    store.check().await.unwrap();
+}
+
+async fn migrate_turns_marks_into_columns<S: Catalog>(database: &Database<S>) {
+    let store = &database.store;
+    let new = store.definitions().await;
+    downgrade(store).await;
+    insert_marks(store).await;
+    let error = store.check().await.unwrap_err();
+    assert!(error.to_string().contains("at version 3, but this program needs 4; run migrate()"), "{error}");
+    tokio::try_join!(database.sandbox.migrate(store), database.sandbox.migrate(store)).unwrap();
+    assert_marks_are_columns(store).await;
+    assert_eq!(store.definitions().await, new);
+}
+
+async fn script_turns_marks_into_columns<S: Catalog>(database: &Database<S>) {
+    let store = &database.store;
+    let new = store.definitions().await;
+    downgrade(store).await;
+    insert_marks(store).await;
+    run_scripts(&mut store.migrator_connection().await, &[&store.script("").await]).await.unwrap();
+    assert_marks_are_columns(store).await;
+    assert_eq!(store.definitions().await, new);
+}
+
+/// A literal for the current time, on a server that shares the test's clock.
+fn now<S: Catalog>() -> String {
+    let now = OffsetDateTime::now_utc().replace_millisecond(1).unwrap().format(&Rfc3339).unwrap();
+    let is_mysql = S::USES_XA;
+    format!("'{}'", if is_mysql { now.trim_end_matches('Z') } else { &now })
+}
+
+async fn running_consumer_or_relay_refuses_the_upgrade<S: Catalog>(database: &Database<S>) {
+    let store = &database.store;
+    downgrade(store).await;
+    let past = S::time("2020-01-01");
+    let start_consumer = "INSERT INTO {s}.inbox_instances (consumer_name, source, instance, state, started_at, seen_at) \
+        VALUES ('c', 's', 'web:7:a', 'paused', NOW, NOW)";
+    let kill_consumer = format!("UPDATE {{s}}.inbox_instances SET seen_at = {past}");
+    let start_relay = "INSERT INTO {s}.outbox_relays VALUES ('web:8:a', '{}', false, NOW, NOW)";
+    let stop_relay = "UPDATE {s}.outbox_relays SET has_stopped = true";
+    for (start, process, end) in
+        [(start_consumer, "(web:7)", kill_consumer.as_str()), (start_relay, "(web:8)", stop_relay)]
+    {
+        store.execute(&start.replace("NOW", &now::<S>())).await;
+        let error = store.apply_migrations().await.unwrap_err();
+        assert_eq!(error.fault(), Fault::Refused);
+        assert!(error.to_string().contains(&format!("running {process}; stop all of them")), "{error}");
+
+        let refused = run_scripts(&mut store.migrator_connection().await, &[&store.script("").await]).await;
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("stop all consumers and relays"), "{error}");
+        // The earlier release can go on.
+        store.execute("UPDATE {s}.inbox_failures SET sequence = 0, last_applied = NULL").await;
+        store.execute(&format!("{end}; DROP TABLE {{s}}._sqlx_migrations")).await;
+    }
+    store.apply_migrations().await.unwrap();
+    store.check().await.unwrap();
+}
+
+async fn missing_table_of_schema_3_is_created_unless_it_was_required<S: Catalog>(database: &Database<S>) {
+    let store = &database.store;
+    let new = store.definitions().await;
+    downgrade(store).await;
+    store
+        .execute(
+            "DROP TABLE {s}.inbox_instances; DROP TABLE {s}.outbox_relays; DROP TABLE {s}.inbox_failures",
+        )
+        .await;
+    store.apply_migrations().await.unwrap();
+    assert_eq!(store.definitions().await, new);
+
+    // An empty inbox would let every duplicate through.
+    downgrade(store).await;
+    store.execute("DROP TABLE {s}.inbox_messages").await;
+    assert_eq!(store.apply_migrations().await.unwrap_err().fault(), Fault::Schema);
+}
+
+/// A migration that needs a lock on the inbox or the outbox would wait for this transaction, and producers for the migration.
+async fn upgrade_beside_an_open_transaction<S: Catalog>(database: Database<S>) {
+    let store = &database.store;
+    downgrade(store).await;
+    let outbox = store.new_outbox();
+    let mut open = store.transaction().await;
+    outbox.append(&mut open, &[event("before")]).await.unwrap();
+    let mut claiming = store.open().await.unwrap();
+    claiming.begin_and_claim(&billing(), &[&key("1").id]).await.unwrap();
+    store.apply_migrations().await.unwrap();
+    claiming.rollback().await.unwrap();
+    drop(claiming);
+    outbox.append(&mut open, &[event("after")]).await.unwrap();
+    open.commit().await.unwrap();
+    assert_eq!(publish_ids(&outbox, 10).await, ["before", "after"]);
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn postgres_upgrade_waits_for_no_producer() {
+    upgrade_beside_an_open_transaction(Database::postgres().await).await;
+}
+
+#[tokio::test]
+async fn mysql_upgrade_waits_for_no_producer() {
+    upgrade_beside_an_open_transaction(Database::mysql().await).await;
+}
+
+/// Each run is killed one statement later than the last, so each starts from another interrupted state.
+async fn upgrade_is_interrupted_after_every_statement(database: Database<MySqlInbox>) {
+    let store = &database.store;
+    let new = store.definitions().await;
+    downgrade(store).await;
+    insert_marks(store).await;
+    let script = store.script("").await;
+    let upgrade = &script[script.find("-- An unknown column").unwrap()..];
+    let mut conn = store.migrator_connection().await;
+    let ends: Vec<_> = upgrade.match_indices(";\n").map(|(end, _)| end).collect();
+    for end in &ends[..ends.len() - 1] {
+        sqlx::raw_sql(AssertSqlSafe(upgrade[..*end].to_owned())).execute(&mut conn).await.unwrap();
+        assert_eq!(store.check().await.unwrap_err().fault(), Fault::Schema);
+    }
+    store.migrate().await.unwrap();
+    assert_marks_are_columns(store).await;
+    assert_eq!(store.definitions().await, new);
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn mysql_upgrade_resumes_after_any_statement() {
+    upgrade_is_interrupted_after_every_statement(Database::mysql().await).await;
+}
+
+#[tokio::test]
+async fn mariadb_upgrade_resumes_after_any_statement() {
+    upgrade_is_interrupted_after_every_statement(Database::mariadb().await).await;
+}
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.
 async fn handle<S: InboxStore>(store: &S, id: &str) -> bool {
@@ -43,19 +238,8 @@ async fn handle<S: InboxStore>(store: &S, id: &str) -> bool {
     is_new
 }
 
-async fn runs_without_the_new_features<S: SqlStore>(store: &S) {
-    store.check().await.unwrap();
-    assert!(handle(store, "before").await);
-    assert_eq!(store.pruned_through(&billing()).await.unwrap(), None);
-    for refused in [store.check_leases().await, store.check_retention().await] {
-        let error = refused.unwrap_err();
-        assert!(error.fault() == Fault::Schema && error.to_string().contains("run migrate()"), "{error}");
-    }
-}
-
 async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handled: &[&str]) {
-    store.check_leases().await.unwrap();
-    store.check_retention().await.unwrap();
+    store.check().await.unwrap();
     for id in handled {
         assert!(!handle(store, id).await, "{id}");
         let leased = store.acquire_lease(&mut store.open().await.unwrap(), &key(id), HOUR).await.unwrap();
@@ -64,8 +248,9 @@ async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handl
     assert_eq!(outbox.backlog().await.unwrap().pending, 1);
 }
 
-pub(crate) async fn postgres_sample() -> (postgres::Sandbox, PgInbox) {
-    let sandbox = postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
+/// The data that release e5521bf wrote, which has only the tables that schema 3 requires.
+pub(crate) async fn postgres_sample() -> (Sandbox, PgInbox) {
+    let sandbox = Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
     let dump = include_str!("../compat/e5521bf/postgres.sql").replace("public.", "{s}.");
     sandbox.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
     let store = sandbox.store(4).await.unwrap();
@@ -73,30 +258,7 @@ pub(crate) async fn postgres_sample() -> (postgres::Sandbox, PgInbox) {
 }
 
 #[tokio::test]
-async fn postgres_migrates_beside_an_open_transaction_and_stays_at_version_3() {
-    let (sandbox, store) = postgres_sample().await;
-    runs_without_the_new_features(&store).await;
-    assert_eq!(store.pending_tables().await.unwrap(), ADDED);
-    // A migration that needs any lock on the old tables would wait for this transaction, and consumers for the migration.
-    let mut busy = store.pool().begin().await.unwrap();
-    let lock =
-        "LOCK {s}.inbox_messages, {s}.inbox_attempts, {s}.outbox_events".replace("{s}", sandbox.schema());
-    sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(&mut *busy).await.unwrap();
-    store.migrate().await.unwrap();
-    busy.rollback().await.unwrap();
-
-    keeps_its_data(&store, &store.outbox(), &["a-1", "a-2", "before"]).await;
-    // Release e5521bf refuses any higher version.
-    let version = format!("SELECT max(version) FROM {}.inbox_schema_versions", sandbox.schema());
-    assert_eq!(
-        sqlx::query_scalar::<_, i32>(sqlx::AssertSqlSafe(version)).fetch_one(store.pool()).await.unwrap(),
-        3
-    );
-    sandbox.tear_down().await.unwrap();
-}
-
-#[tokio::test]
-async fn postgres_role_with_the_old_privileges_still_starts() {
+async fn postgres_upgrade_needs_the_owner_and_keeps_the_data() {
     let (sandbox, owner) = postgres_sample().await;
     let role = format!("{}_app", sandbox.schema());
     let grant = format!(
@@ -105,31 +267,24 @@ async fn postgres_role_with_the_old_privileges_still_starts() {
     );
     sandbox.execute(&grant).await.unwrap();
     let store = sandbox.store_at(sandbox.server().username(&role), 4, sandbox.options()).await.unwrap();
-    store.migrate().await.unwrap();
-    runs_without_the_new_features(&store).await;
+    let error = store.migrate().await.unwrap_err();
+    assert!(error.to_string().contains("from version 3 to 4; migrate as their owner"), "{error}");
 
     owner.migrate().await.unwrap();
     store.migrate().await.unwrap();
-    assert!(handle(&store, "after").await);
-    let unknown = store.pruned_through(&billing()).await.unwrap_err().to_string();
-    assert!(unknown.contains("GRANT SELECT ON") && unknown.contains("inbox_retention"), "{unknown}");
-    let refused = store.check_leases().await.unwrap_err().to_string();
-    assert!(refused.contains("GRANT SELECT ON") && refused.contains("inbox_leases"), "{refused}");
+    keeps_its_data(&owner, &owner.outbox(), &["a-1", "a-2"]).await;
     store.pool().close().await;
     sandbox.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
     sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
-async fn sqlite_migrates_and_stays_at_version_3() {
+async fn sqlite_upgrade_keeps_the_data() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("store.db");
     std::fs::write(&file, include_bytes!("../compat/e5521bf/store.db")).unwrap();
     let store = SqliteInbox::open(&file, SqliteInboxOptions::default()).await.unwrap();
-    runs_without_the_new_features(&store).await;
-    assert_eq!(store.pending_tables().await.unwrap(), ADDED);
+    assert!(handle(&store, "before").await);
     store.migrate().await.unwrap();
     keeps_its_data(&store, &store.outbox(), &["before"]).await;
-    let version = sqlx::query_scalar::<_, i32>("SELECT max(version) FROM inbox_schema_versions");
-    assert_eq!(version.fetch_one(store.pool()).await.unwrap(), 3);
 }

@@ -35,7 +35,6 @@ fn matching<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
     let rows = db.failures.iter().map(|(_, row)| row).filter(|row| {
         let error = row.last_error.as_deref();
         row.state == query.state
-            && row.is_message()
             && query.rows.as_ref().is_none_or(|rows| rows.contains(&row.id))
             && is_in_scope(query, row)
             && allows(query.class, row.class)
@@ -84,9 +83,7 @@ fn count(rows: &[&FailureRow]) -> Matches {
 
 fn backlogs(db: &Engine, query: &Query) -> Vec<Backlog> {
     let mut all = BTreeMap::new();
-    for (_, row) in
-        db.failures.iter().filter(|(_, row)| row.is_waiting() && row.is_message() && is_in_scope(query, row))
-    {
+    for (_, row) in db.failures.iter().filter(|(_, row)| row.is_waiting() && is_in_scope(query, row)) {
         let scope = (&row.consumer, &row.source);
         let backlog = all.entry(scope).or_insert_with(|| {
             let mut backlog = Backlog::default();

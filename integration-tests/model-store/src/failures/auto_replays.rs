@@ -7,11 +7,9 @@ use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
     AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
 };
-use aftercommit_inbox::retention::MAX_AGE;
 use async_trait::async_trait;
 
-use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD};
-use super::{changed_keys, changes, envelope, keys, leasing, successors, table};
+use super::{changed_keys, changes, envelope, keys, leasing, successors, table, triggers};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::FailureRow;
@@ -22,11 +20,7 @@ const KEEPING: &str = "leaving dead letters to an operator";
 
 fn rows<'a>(db: &'a Engine, scope: &'a Scope) -> impl Iterator<Item = &'a FailureRow> {
     let all = db.failures.iter().map(|(_, row)| row);
-    all.filter(|row| row.consumer == scope.consumer && row.source == scope.source && row.is_message())
-}
-
-fn trigger(row: &FailureRow) -> Option<Trigger> {
-    marks::trigger(row.last_applied?, row.state, row.event_type.as_deref())
+    all.filter(|row| row.consumer == scope.consumer && row.source == scope.source)
 }
 
 fn failed_ago(db: &Engine, row: &FailureRow) -> Option<Duration> {
@@ -36,7 +30,8 @@ fn failed_ago(db: &Engine, row: &FailureRow) -> Option<Duration> {
 fn stamp(db: &Engine, row: &FailureRow) -> Stamp {
     let mut stamp = Stamp::default();
     stamp.failed_at = row.last_failed_at.and_then(|at| at.unix_timestamp_nanos().try_into().ok());
-    stamp.mark = row.last_applied;
+    stamp.trigger.clone_from(&row.trigger);
+    stamp.blocks_key = row.blocks_key;
     stamp.is_dead = !row.is_waiting();
     stamp.awaits_successor = successors::awaiting(db, row.key_id);
     stamp.first_unfinished =
@@ -57,49 +52,6 @@ fn pending(db: &Engine, scope: &Scope, row: &FailureRow) -> PendingReplay {
     it
 }
 
-fn fingerprint(dead_letter: i64) -> String {
-    format!("placeholder-{dead_letter}")
-}
-
-/// Its key must be locked.
-pub(super) fn insert_placeholder(db: &mut Engine, dead_letter: i64) -> Executed {
-    let is_provisional = |row: &&FailureRow| !row.is_waiting() && row.last_applied == Some(PROVISIONAL_DEAD);
-    let Some(row) = db.failures.get(&dead_letter).filter(is_provisional).cloned() else { return Ok(()) };
-    let placeholder = FailureRow {
-        id: table::next_id(db),
-        fingerprint: fingerprint(dead_letter),
-        message_id: None,
-        state: State::Retrying,
-        sequence: -1,
-        due_at: db.after(MAX_AGE),
-        last_applied: Some(PLACEHOLDER - dead_letter),
-        history: Vec::new(),
-        ..row
-    };
-    table::insert(db, placeholder).map(drop)
-}
-
-pub(super) fn delete_placeholder(db: &mut Engine, dead_letter: i64) -> Executed {
-    let Some(id) = db.failures_by_fingerprint.get(&fingerprint(dead_letter)).copied() else { return Ok(()) };
-    table::delete_if(db, id, |_| true).map(drop)
-}
-
-/// The dead letters that are gone although their placeholders remain, with the placeholders' ids.
-fn orphans(db: &Engine) -> Vec<(i64, i64)> {
-    let placeholders = db.failures.iter().filter(|(_, row)| !row.is_message());
-    let owners = placeholders.filter_map(|(id, row)| Some((PLACEHOLDER - row.last_applied?, *id)));
-    owners.filter(|(owner, _)| db.failures.get(owner).is_none_or(FailureRow::is_waiting)).collect()
-}
-
-fn delete_orphans(db: &mut Engine) -> Executed {
-    for (dead_letter, placeholder) in orphans(db) {
-        let keys = changes::lock_keys(db, &[placeholder])?;
-        delete_placeholder(db, dead_letter)?;
-        changes::delete_empty_keys(db, &keys)?;
-    }
-    Ok(())
-}
-
 /// Returns the rows that it has changed.
 fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Executed<Vec<(KeyId, i64)>> {
     let mut unchanged = Vec::new();
@@ -111,10 +63,13 @@ fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Execut
     }
     let mut changed = Vec::new();
     for (wanted, row) in unchanged {
-        let Some((state, attempts)) = marks::replay(wanted, row.attempts) else { continue };
+        let Some((state, attempts)) = triggers::replay(wanted, row.attempts) else { continue };
         changed.push((row.key_id, row.id));
-        delete_placeholder(db, row.id)?;
-        update(db, FailureRow { state, attempts, last_applied: None, ..row }, marks::reason(wanted))?;
+        update(
+            db,
+            FailureRow { state, attempts, trigger: None, blocks_key: false, ..row },
+            triggers::reason(wanted),
+        )?;
     }
     changes::delete_empty_keys(db, locked)?;
     Ok(changed)
@@ -132,9 +87,9 @@ fn update(db: &mut Engine, mut row: FailureRow, reason: &str) -> Executed {
 }
 
 fn keep_untracked(db: &mut Engine, id: i64) -> Executed {
-    let has_trigger = |row: &FailureRow| !row.is_waiting() && row.last_applied.is_some();
+    let has_trigger = |row: &FailureRow| !row.is_waiting() && row.trigger.is_some();
     let Some(row) = db.failures.lock(&id)?.filter(has_trigger) else { return Ok(()) };
-    table::put(db, FailureRow { last_applied: None, ..row })?;
+    table::put(db, FailureRow { trigger: None, ..row })?;
     successors::record(db, id, None)
 }
 
@@ -151,16 +106,12 @@ impl AutoReplayStore for Tables {
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
         let find = |db: &Engine| {
             let mut triggers = Vec::new();
-            for trigger in rows(db, scope).filter_map(trigger) {
+            for trigger in rows(db, scope).filter_map(|row| row.trigger.clone()) {
                 triggers.extend((!triggers.contains(&trigger)).then_some(trigger));
             }
-            (triggers, orphans(db))
+            triggers
         };
-        let (triggers, orphans) = self.0.read(SEARCHING, find).await?;
-        if !orphans.is_empty() {
-            self.0.change("unblocking the keys of resolved dead letters", delete_orphans).await?;
-        }
-        Ok(triggers)
+        self.0.read(SEARCHING, find).await
     }
 
     async fn pending(
@@ -170,8 +121,9 @@ impl AutoReplayStore for Tables {
         from: i64,
         limit: usize,
     ) -> Result<Vec<PendingReplay>, StoreError> {
-        let is_selected =
-            |row: &&FailureRow| row.id >= from && trigger(row).is_some_and(|it| triggers.contains(&it));
+        let is_selected = |row: &&FailureRow| {
+            row.id >= from && row.trigger.as_ref().is_some_and(|it| triggers.contains(it))
+        };
         let find = |db: &Engine| {
             rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, scope, row)).collect()
         };
@@ -197,9 +149,8 @@ impl AutoReplayStore for Tables {
         let rows = rows.to_vec();
         let remove = move |db: &mut Engine| {
             let is_dead = |row: &FailureRow| !row.is_waiting();
-            rows.iter().try_for_each(|id| {
-                db.failures.update_if(id, is_dead, |row| row.last_applied = None).map(drop)
-            })
+            rows.iter()
+                .try_for_each(|id| db.failures.update_if(id, is_dead, |row| row.trigger = None).map(drop))
         };
         self.0.change_durably(KEEPING, remove).await
     }

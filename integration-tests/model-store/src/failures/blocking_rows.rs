@@ -16,7 +16,7 @@ use crate::session::ModelSession;
 const CALL: &str = "checking the keys of stored messages";
 
 fn blocks(scope: &Scope, row: &FailureRow) -> bool {
-    row.consumer == scope.consumer && blocking_states(scope).contains(&row.state)
+    row.consumer == scope.consumer && (blocking_states(scope).contains(&row.state) || row.blocks_key)
 }
 
 pub(super) fn list(db: &Engine, scope: &Scope, page: &Page) -> Vec<Listed> {

@@ -7,7 +7,7 @@ use aftercommit_inbox::failures::admin::{HistoryItem, Span};
 use aftercommit_inbox::failures::{KeyId, Record, Scope, State};
 use aftercommit_inbox::letters::Letter;
 
-use super::{auto_replays, table};
+use super::table;
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{FailureRow, KeyRow, MessageKey};
@@ -39,7 +39,6 @@ pub(super) async fn apply(
         for (index, id) in ids.iter().enumerate() {
             let Some(row) = db.failures.lock_if(id, is_selected)? else { continue };
             if index < replays { replay_row(db, row) } else { discard_row(db, &row) }?;
-            auto_replays::delete_placeholder(db, *id)?;
             changed.push(*id);
         }
         delete_empty_keys(db, &keys)?;
@@ -92,6 +91,8 @@ fn replay_row(db: &mut Engine, mut row: FailureRow) -> Executed {
             attempts: 0,
             sequence: 0,
             last_applied: None,
+            trigger: None,
+            blocks_key: false,
             ..row
         };
         row.history.push(HistoryItem::action("replayed"));

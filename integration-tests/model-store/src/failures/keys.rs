@@ -29,13 +29,12 @@ pub(super) fn waiting(db: &Engine, key: KeyId, order: Order) -> Vec<&FailureRow>
 }
 
 pub(super) fn blocking_dead_letter(db: &Engine, scope: &Scope, key: KeyId) -> Option<i64> {
-    scope
-        .dead_letters_block
-        .then(|| rows_of(db, key).filter(|row| !row.is_waiting()).map(|row| row.id).min())?
+    let blocks = |row: &&FailureRow| scope.dead_letters_block || (scope.blocks_keys && row.blocks_key);
+    rows_of(db, key).filter(|row| !row.is_waiting()).filter(blocks).map(|row| row.id).min()
 }
 
 pub(super) fn is_blocked(db: &Engine, scope: &Scope, key: KeyId) -> bool {
-    rows_of(db, key).any(|row| row.is_waiting() || scope.dead_letters_block)
+    rows_of(db, key).any(FailureRow::is_waiting) || blocking_dead_letter(db, scope, key).is_some()
 }
 
 /// The last applied number of the key's aggregate, if its first early event may run.

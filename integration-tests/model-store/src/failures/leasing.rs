@@ -185,7 +185,6 @@ fn load(db: &Engine, (key, id): (KeyId, i64)) -> Option<DueRow> {
     let (message, is_corrupt) = table::message(row);
     let mut due = DueRow::new(id, key, message);
     (due.ordering_key, due.message_id) = (row.ordering_key.clone(), row.message_id.clone());
-    (due.is_corrupt, due.expired_gap) =
-        (is_corrupt, row.last_applied.filter(|gap| *gap >= 0 && row.due_at <= db.now()));
+    (due.is_corrupt, due.expired_gap) = (is_corrupt, row.last_applied.filter(|_| row.due_at <= db.now()));
     Some(due)
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::{auto_replays, blocking_rows, envelope, keys, marks, successors, table};
+use super::{blocking_rows, envelope, keys, successors, table, triggers};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -91,7 +91,10 @@ impl FailureSession for ModelSession {
             (row.key_id, row.state) = (key, transition.state());
             row.due_at = db.after(transition.delay.unwrap_or_default());
             row.sequence = transition.gap.as_ref().map_or(0, |gap| gap.sequence);
-            row.last_applied = marks::after(&transition);
+            row.last_applied = transition.gap.as_ref().map(|gap| gap.last_applied);
+            row.trigger = triggers::after(&transition);
+            let is_provisional = triggers::is_provisional_with_key(&record, &transition);
+            row.blocks_key = is_provisional && scope.blocks_keys;
             if let Some(attempt) = &transition.attempt {
                 row.tracked
                     .extend((scope.blocks_keys && transition.gap.is_none()).then_some(row.history.len()));
@@ -106,16 +109,10 @@ impl FailureSession for ModelSession {
             if is_copy || transition.delay.is_some() {
                 return Ok(());
             }
-            let is_provisional =
-                record.ordering_key.is_some() && marks::after(&transition) == Some(marks::PROVISIONAL_DEAD);
             if scope.blocks_keys {
                 successors::record_waiting(db, key)?;
             } else if is_provisional {
                 successors::record_all(db, id, key)?;
-            }
-            if is_provisional && scope.blocks_keys && !scope.dead_letters_block {
-                keys::lock(db, &scope, key, record.partition, None, None)?;
-                auto_replays::insert_placeholder(db, id)?;
             }
             Ok(())
         })

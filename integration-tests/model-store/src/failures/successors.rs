@@ -2,10 +2,9 @@
 
 use aftercommit_core::MessageId;
 use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{KeyId, Record};
+use aftercommit_inbox::failures::{KeyId, Record, Trigger};
 use aftercommit_inbox::letters::Objection;
 
-use super::marks::PROVISIONAL_DEAD;
 use super::{keys, table};
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -26,7 +25,7 @@ pub(super) fn record_arrived(db: &mut Engine, key: KeyId, unhandled: &[Record]) 
 }
 
 pub(super) fn record_waiting(db: &mut Engine, key: KeyId) -> Executed {
-    let first = keys::waiting(db, key, keys::Order::Sequence).first().copied().filter(|row| row.is_message());
+    let first = keys::waiting(db, key, keys::Order::Sequence).first().copied();
     let Some((id, next)) = awaiting(db, key).zip(first).filter(|(id, next)| *id < next.id) else {
         return Ok(());
     };
@@ -46,7 +45,7 @@ fn successors(row: &FailureRow) -> impl Iterator<Item = &str> {
 
 /// Whether the next message would have been recorded with its id.
 fn is_complete(row: &FailureRow) -> bool {
-    let is_provisional = row.last_applied == Some(PROVISIONAL_DEAD);
+    let is_provisional = row.trigger == Some(Trigger::Traffic);
     let is_tracked = |(index, item): (usize, &HistoryItem)| match item.action.as_deref() {
         Some(FOLLOWED) => index > 0 && item.successor.is_some(),
         Some(action) => index > 0 && action == "replayed",

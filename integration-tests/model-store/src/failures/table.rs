@@ -32,6 +32,8 @@ pub(super) fn new_row(db: &mut Engine, scope: &Scope, record: &Record) -> Failur
         due_at: db.now(),
         sequence: 0,
         last_applied: None,
+        trigger: None,
+        blocks_key: false,
         size: record.message.size(),
         attempts: 0,
         first_failed_at: None,

@@ -7,14 +7,13 @@ use crate::service::{Service, get};
 
 /// A heartbeat in the future stays current, however long the test takes.
 const FACTS: &str = r#"
-    INSERT INTO inbox_instances (consumer_name, source, instance, state, last_error, started_at, seen_at) VALUES
-        ('a', 's', 'x', 'running', NULL, OLD, LIVE), ('b', 's', 'z', 'circuit_open', 'timeout', OLD, LIVE),
-        ('b', 't', 'z', 'not_ready', 'no queue', OLD, LIVE);
-    INSERT INTO inbox_conditions VALUES
-        ('a', 's', 'x', '{"retention_blocked": {"reason": "denied", "since": 0}, "later_kind": 1}', LIVE),
-        ('b', 's', 'z', '{"copy_refused": {"reason": "expired", "since": 0}}', OLD);
+    INSERT INTO inbox_instances (consumer_name, source, instance, state, last_error, started_at, seen_at, conditions) VALUES
+        ('a', 's', 'x', 'running', NULL, OLD, LIVE, '{"retention_blocked": {"reason": "denied", "since": 0}, "later_kind": 1}'),
+        ('b', 's', 'z', 'circuit_open', 'timeout', OLD, LIVE, NULL),
+        ('b', 't', 'z', 'not_ready', 'no queue', OLD, LIVE, NULL);
     INSERT INTO inbox_activity VALUES ('a', 'refunds', 28000000, 'database', 0, 0, 0);
-    INSERT INTO inbox_losses VALUES ('a', 's', 'partition 0 of s', 10, 910, OLD), ('b', 's', 'partition 0 of s', 0, 1, OLD);
+    INSERT INTO inbox_losses (consumer_name, source, partition_name, first_offset, end_offset, detected_at) VALUES
+        ('a', 's', 'partition 0 of s', 10, 910, OLD), ('b', 's', 'partition 0 of s', 0, 1, OLD);
     INSERT INTO inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope, history, stored_at) VALUES
         ('1', 'b', 's', 'k', 'dead', 0, '', '', OLD), ('2', 'b', 's', 'k', 'waiting', 0, '', '', OLD);
     INSERT INTO inbox_failure_keys (key_id, consumer_name, source, due_at) VALUES ('k', 'b', 's', OLD);

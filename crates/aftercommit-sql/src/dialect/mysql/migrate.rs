@@ -1,7 +1,7 @@
 //! Migrations, tracked in their own table because `sqlx::migrate!` belongs to the application.
 //!
-//! MySQL commits each CREATE TABLE by itself. A table is therefore one statement with all its indexes, which is skipped if the table
-//! exists, and a version is recorded after its tables. So a migration can be run again wherever it was interrupted.
+//! MySQL commits each statement that creates or alters a table by itself. Every statement of the migration is therefore skipped or harmless
+//! when it is repeated, and the versions are recorded last. So it can be run again wherever it was interrupted.
 
 use std::time::Duration;
 
@@ -14,28 +14,17 @@ use super::driver::{decode, fetch};
 use super::fault;
 use super::inbox::{MySqlInbox, Shared};
 use super::options::MySqlInboxOptions;
+use super::syntax::DIALECT;
 use crate::executor::{Database as _, Row};
 use crate::migration::{
-    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, if_not_exists, missing,
-    missing_table,
+    HEARTBEATS_SINCE, Migration, OWN_TABLES, RECORD_VERSIONS, SCRIPT_HEADER, STOP_FIRST, VERSION, heartbeats,
+    if_not_exists, is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running,
+    require_current,
 };
 use crate::names::{Name, Tables, backquoted};
 use crate::timeout::with_timeout;
 
-const MIGRATIONS: &[Migration] = &[
-    Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/mysql/0001_inbox.sql") },
-    Migration { version: 2, name: "outbox", sql: include_str!("../../../migrations/mysql/0002_outbox.sql") },
-    Migration {
-        version: 3,
-        name: "sequences",
-        sql: include_str!("../../../migrations/mysql/0003_sequences.sql"),
-    },
-];
-
-/// The tables that [`MIGRATIONS`] create.
-const TABLES: [&str; 4] = ["{messages}", "{attempts}", "{events}", "{sequences}"];
-
-const ADDITIONS: &[Addition] = additions!("mysql");
+const MIGRATION: Migration = migration!("mysql");
 
 /// The comment of every table, which tells it from one of the application's with the same name.
 pub(super) const COMMENT: &str = "aftercommit";
@@ -50,20 +39,39 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
 const VERSIONS: &str = "CREATE TABLE {versions} (version integer NOT NULL PRIMARY KEY, name varchar(64) NOT NULL, \
     applied_at datetime(6) NOT NULL DEFAULT (utc_timestamp(6))) ENGINE = InnoDB COMMENT = 'aftercommit'";
 
-const VERSION: &str = "SELECT coalesce(max(version), 0) FROM {versions}";
+const FOUND_VERSION: &str = "SELECT coalesce(max(version), 0) FROM {versions}";
 
 impl MySqlInboxOptions {
-    /// Returns what [`migrate`](crate::MySqlInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    /// Returns what [`migrate`](crate::MySqlInbox::migrate) does, as a script for a tool such as `sqlx migrate` or Flyway.
     ///
     /// It skips what exists, so it also upgrades the tables of an earlier release.
     #[must_use]
     pub fn migration_sql(&self) -> String {
         let schema = self.schema.as_ref().map(Name::as_str);
         let create = schema.map(|name| format!("CREATE DATABASE IF NOT EXISTS {};\n", backquoted(name)));
-        let steps = if_not_exists(VERSIONS, MIGRATIONS, ADDITIONS);
-        let script = [SCRIPT_HEADER, &create.unwrap_or_default(), &steps, RECORD_VERSIONS].concat();
+        let versions = if_not_exists(VERSIONS) + ";\n";
+        let steps = steps(0, &schema.map_or_else(|| "database()".to_owned(), |name| format!("'{name}'")));
+        let script = [SCRIPT_HEADER, &create.unwrap_or_default(), &versions, &steps].concat();
         Tables::quoted_by(backquoted, schema, &self.prefix).fill(&script)
     }
+}
+
+/// The statements that migrate from version `found`. `schema` is an expression for the database's name.
+fn steps(found: i32, schema: &str) -> String {
+    let mut steps: String =
+        MIGRATION.creations_after(found).map(|creation| if_not_exists(creation.sql)).collect();
+    steps += &OWN_TABLES.replace("{select}", "SELECT");
+    // SIGNAL cannot be made conditional outside a stored program.
+    steps += &format!(
+        "SET @aftercommit = IF({},\n    'DO `{STOP_FIRST}`', 'DO 0');\nPREPARE aftercommit FROM @aftercommit;\n",
+        is_in_use(&DIALECT)
+    );
+    let quoted_schema = format!("CONCAT('`', REPLACE({schema}, '`', '``'), '`')");
+    // Each of these checks for itself whether it has run.
+    for alteration in MIGRATION.alterations {
+        steps += &alteration.sql.replace("{schema}", schema).replace("{quoted_schema}", &quoted_schema);
+    }
+    steps + "DEALLOCATE PREPARE aftercommit;\n" + RECORD_VERSIONS
 }
 
 /// A connection outside the pool, which takes the migration lock with it when it is closed.
@@ -77,8 +85,11 @@ pub(super) fn run(inbox: &MySqlInbox) -> BoxFuture<'_, Result<(), StoreError>> {
         inbox.schema().await?;
         let mut migrator = Migrator { conn: inbox.acquire().await?.detach(), shared: &inbox.0 };
         migrator.lock().await?;
-        migrator.apply_versions().await?;
-        migrator.add_tables().await?;
+        let found = migrator.create_and_read_version().await?;
+        if is_pending(found)? {
+            migrator.migrate(found).await?;
+            log_migrated(found);
+        }
         // The migration is complete, however the connection ends.
         let _ = migrator.conn.close().await;
         Ok(())
@@ -111,7 +122,8 @@ impl Migrator<'_> {
         ))
     }
 
-    async fn apply_versions(&mut self) -> Result<(), StoreError> {
+    /// Creates the database and the versions table if needed, and returns the version.
+    async fn create_and_read_version(&mut self) -> Result<i32, StoreError> {
         if self.run(&comments(self.shared, ["{versions}"])).await?.is_empty() {
             // CREATE … IF NOT EXISTS needs the CREATE privilege even when the database exists.
             let exists = format!(
@@ -133,53 +145,41 @@ impl Migrator<'_> {
                 StoreError::new(Fault::Refused, what).with_source(source)
             })?;
         }
-        let steps = missing(MIGRATIONS, version(&self.run(VERSION).await?))?;
-        if steps.len() == MIGRATIONS.len() {
-            // The tables may have been truncated, which also resets the first id of stored failures.
-            let failures = self.run(&comments(self.shared, ["{failures}"])).await?;
-            if failures.iter().any(|row| row.text(1) == Some(COMMENT)) {
-                self.run("ALTER TABLE {failures} AUTO_INCREMENT = 1000000000001").await?;
-            }
-        }
-        for step in steps {
-            let created = TABLES.into_iter().filter(|table| step.sql.contains(table));
-            if let Some(row) = self
-                .run(&comments(self.shared, created))
-                .await?
-                .iter()
-                .find(|row| row.text(1) != Some(COMMENT))
-            {
-                let what = format!(
-                    "migrating failed: the application has a table named {}; set a table prefix or another schema",
-                    row.string(0)
-                );
-                return Err(StoreError::new(Fault::Schema, what));
-            }
-            self.run(&format!(
-                "{}INSERT INTO {{versions}} (version, name) VALUES ({}, '{}')",
-                step.sql, step.version, step.name
-            ))
-            .await?;
-            tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");
-        }
-        Ok(())
+        Ok(version(&self.run(FOUND_VERSION).await?))
     }
 
-    /// An application may call `migrate()` at every start with a user who cannot create tables. It must still start after an
-    /// upgrade, as long as it uses no feature that needs them.
-    async fn add_tables(&mut self) -> Result<(), StoreError> {
-        let found = self.run(&comments(self.shared, ADDITIONS.iter().map(|addition| addition.table))).await?;
-        for addition in absent(self.shared, &found) {
-            match self.try_run(addition.sql.trim_end()).await {
-                // The table may well exist, because the user cannot see one without a privilege on it.
-                Err(source) if fault::is_denied(&source) => tracing::debug!(
-                    table = addition.name,
-                    "this user may neither access nor create a table that an optional feature needs"
-                ),
-                result => drop(result.map_err(failed)?),
-            }
+    async fn migrate(&mut self, found: i32) -> Result<(), StoreError> {
+        let existing = self.run(&comments(self.shared, MIGRATION.tables())).await?;
+        if let Some(foreign) = existing.iter().find(|row| row.text(1) != Some(COMMENT)) {
+            let what = format!(
+                "migrating failed: the application has a table named {}; set a table prefix or another schema",
+                foreign.string(0)
+            );
+            return Err(StoreError::new(Fault::Schema, what));
         }
-        Ok(())
+        let prefix = &self.shared.options.prefix;
+        let exists = |table: &str| existing.iter().any(|row| row.string(0) == name(prefix, table));
+        if found == HEARTBEATS_SINCE {
+            let mut instances = Vec::new();
+            for (_, sql) in heartbeats(&DIALECT).iter().filter(|(table, _)| exists(table)) {
+                instances.extend(self.run(sql).await?.iter().map(|row| row.string(0)));
+            }
+            refuse_running(found, &instances)?;
+        }
+        if found == 0 && exists("{failures}") {
+            // The tables may have been truncated, which also resets the first id of stored failures.
+            self.run("ALTER TABLE {failures} AUTO_INCREMENT = 1000000000001").await?;
+        }
+        match self.try_run(steps(found, &self.shared.schema_sql()).trim_end()).await {
+            Err(source) if found > 0 && fault::is_denied(&source) => {
+                let what = format!(
+                    "this user may not upgrade the inbox and outbox tables from version {found} to {VERSION}; migrate as a user \
+                     with CREATE, ALTER and DROP, and with access to their rows"
+                );
+                Err(StoreError::new(Fault::Refused, what).with_source(source))
+            }
+            result => result.map(drop).map_err(failed),
+        }
     }
 }
 
@@ -211,23 +211,8 @@ fn comments<'a>(shared: &Shared, tables: impl IntoIterator<Item = &'a str>) -> S
     Vec::from_iter(queries).join("; ")
 }
 
-/// The additions that the result of [`comments`] lacks.
-fn absent(shared: &Shared, found: &[Row]) -> Vec<Addition> {
-    let exists = |addition: &Addition| {
-        found.iter().any(|row| row.string(0) == name(&shared.options.prefix, addition.table))
-    };
-    ADDITIONS.iter().filter(|addition| !exists(addition)).copied().collect()
-}
-
 fn version(rows: &[Row]) -> i32 {
     rows.first().map_or(0, |row| row.count(0).try_into().unwrap_or(i32::MAX))
-}
-
-pub(super) fn pending(inbox: &MySqlInbox) -> BoxFuture<'_, Result<Vec<Addition>, StoreError>> {
-    Box::pin(async move {
-        let sql = comments(&inbox.0, ADDITIONS.iter().map(|addition| addition.table));
-        Ok(absent(&inbox.0, &inbox.select("checking the tables", &sql, &[]).await?))
-    })
 }
 
 pub(super) async fn is_visible(inbox: &MySqlInbox, table: &str) -> Result<bool, StoreError> {
@@ -236,8 +221,7 @@ pub(super) async fn is_visible(inbox: &MySqlInbox, table: &str) -> Result<bool, 
 
 /// Whether this is the name of one of the store's tables. A server may store names in lower case.
 pub(super) fn is_own(inbox: &MySqlInbox, table_name: &str) -> bool {
-    let mut tables = TABLES.into_iter().chain(ADDITIONS.iter().map(|addition| addition.table));
-    tables.any(|table| name(&inbox.0.options.prefix, table).eq_ignore_ascii_case(table_name))
+    MIGRATION.tables().any(|table| name(&inbox.0.options.prefix, table).eq_ignore_ascii_case(table_name))
 }
 
 /// Rejects a missing versions table and other schema versions.
@@ -247,5 +231,5 @@ pub(super) async fn check_version(inbox: &MySqlInbox) -> Result<(), StoreError> 
         let what = format!("{}; if it exists, grant SELECT on it", missing_table(&inbox.0.tables.versions));
         return Err(StoreError::new(Fault::Schema, what));
     }
-    current(MIGRATIONS, version(&inbox.select("checking the tables", VERSION, &[]).await?))
+    require_current(version(&inbox.select("checking the tables", FOUND_VERSION, &[]).await?))
 }

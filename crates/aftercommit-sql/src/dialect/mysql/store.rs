@@ -98,23 +98,13 @@ impl MySqlInbox {
     ///
     /// # Errors
     /// [`Fault::Schema`] if the tables are newer than this release or the application has a table of the same name,
-    /// [`Fault::Refused`] if the user may not create them, [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed.
+    /// [`Fault::Refused`] if the user may not create or alter them, or while a consumer or relay runs on an earlier version of them.
+    /// [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed.
     ///
     /// # Cancel safety
-    /// MySQL commits each table by itself, so an error or a dropped future may leave some of them. The next call creates the others.
+    /// MySQL commits each table by itself, so an error or a dropped future may leave a part of the migration. The next call completes it.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         migrate::run(self).await
-    }
-
-    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
-        Ok(migrate::pending(self).await?.iter().map(|addition| addition.name).collect())
     }
 
     /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.

@@ -24,19 +24,6 @@ pub(super) fn around(steps: &str, tables: &[&str]) -> String {
     )
 }
 
-/// Returns those of the tables that do not exist.
-pub(super) async fn missing(conn: &mut PgConnection, tables: &[String]) -> Result<Vec<String>, sqlx::Error> {
-    select(conn, MISSING, tables).await
-}
-
-/// Revokes the grants that the new tables got by default.
-pub(super) async fn close(conn: &mut PgConnection, created: &[String]) -> Result<(), sqlx::Error> {
-    for revocation in select(conn, OPEN_GRANTS, created).await? {
-        sqlx::raw_sql(AssertSqlSafe(revocation)).execute(&mut *conn).await?;
-    }
-    Ok(())
-}
-
 /// Grants on existing tables are only reported, because the application's own role may depend on them.
 pub(super) async fn finding(
     conn: &mut PgConnection,

@@ -7,27 +7,15 @@ use sqlx::{AssertSqlSafe, Connection, Row};
 use super::installation::{FIND, INDEPENDENT, Installation};
 use super::options::PgInboxOptions;
 use super::outbox::index;
+use super::syntax::DIALECT;
 use super::{fault, grants};
 use crate::migration::{
-    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, missing, missing_table,
+    HEARTBEATS_SINCE, Migration, OWN_TABLES, RECORD_VERSIONS, SCRIPT_HEADER, STOP_FIRST, VERSION, heartbeats,
+    is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running, require_current,
 };
-use crate::names::{Tables, quoted};
+use crate::names::{Name, Tables};
 
-const MIGRATIONS: &[Migration] = &[
-    Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/postgres/0001_inbox.sql") },
-    Migration {
-        version: 2,
-        name: "outbox",
-        sql: include_str!("../../../migrations/postgres/0002_outbox.sql"),
-    },
-    Migration {
-        version: 3,
-        name: "sequences",
-        sql: include_str!("../../../migrations/postgres/0003_sequences.sql"),
-    },
-];
-
-const ADDITIONS: &[Addition] = additions!("postgres");
+const MIGRATION: Migration = migration!("postgres");
 
 /// Migrations use one transaction and a transaction-level lock, so they are safe behind a transaction pooler and after
 /// a crash.
@@ -40,21 +28,14 @@ const VERSIONS: &str = "CREATE TABLE {versions} (version integer PRIMARY KEY CHE
 const IN_PUBLIC: &str =
     "SELECT FROM pg_tables WHERE schemaname = 'public' AND tablename = '{prefix}inbox_schema_versions'";
 
-/// A table that each of [`MIGRATIONS`] creates.
-const CREATED: [&str; MIGRATIONS.len()] = ["{messages}", "{events}", "{sequences}"];
-
-/// The placeholders of all tables.
-fn placeholders() -> impl Iterator<Item = &'static str> {
-    let additions = ADDITIONS.iter().map(|addition| addition.table);
-    ["{versions}", "{attempts}"].into_iter().chain(CREATED).chain(additions)
-}
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 pub(super) fn all_tables(tables: &Tables) -> Vec<String> {
-    placeholders().map(|table| tables.fill(table)).collect()
+    MIGRATION.tables().map(|table| tables.fill(table)).collect()
 }
 
 impl PgInboxOptions {
-    /// Returns what [`migrate`](crate::PgInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    /// Returns what [`migrate`](crate::PgInbox::migrate) does, as a script for a tool such as `sqlx migrate` or Flyway.
     ///
     /// It skips what exists, so it also upgrades the tables of an earlier release.
     #[must_use]
@@ -63,21 +44,38 @@ impl PgInboxOptions {
             || format!("(SELECT coalesce(existing, first) FROM ({FIND}) AS schemas (existing, first))"),
             |name| format!("'{}'", name.as_str()),
         );
-        let versions = format!(
-            "{VERSIONS};\nIF NOT EXISTS ({IN_PUBLIC}) THEN\n    COMMENT ON TABLE {{versions}} IS '{INDEPENDENT}';\nEND IF;\n"
-        );
-        let tables = Tables::new(None, &self.prefix);
-        let steps = std::iter::once(("{versions}", versions.as_str()))
-            .chain(CREATED.into_iter().zip(MIGRATIONS.iter().map(|step| step.sql)))
-            .chain(ADDITIONS.iter().map(|addition| (addition.table, addition.sql)))
-            .map(|(table, sql)| if_missing(table, sql));
-        let steps =
-            String::from_iter(steps) + RECORD_VERSIONS + &if_missing(&tables.unsequenced, index::CREATE);
-        let steps = grants::around(&steps, &Vec::from_iter(placeholders()));
-        let script =
-            format!(include_str!("../../../migrations/postgres/script.sql"), schema = schema, steps = steps);
-        SCRIPT_HEADER.to_owned() + &tables.fill(&script).replace("{independent}", INDEPENDENT)
+        let index = if_missing(&Tables::new(None, &self.prefix).unsequenced, index::CREATE);
+        SCRIPT_HEADER.to_owned() + &script(&schema, &self.prefix, &(steps(0) + &index))
     }
+}
+
+/// The PL/pgSQL statements that migrate from version `found`. They leave the outbox's rows and locks alone.
+fn steps(found: i32) -> String {
+    let versions = format!(
+        "{VERSIONS};\nIF NOT EXISTS ({IN_PUBLIC}) THEN\n    COMMENT ON TABLE {{versions}} IS '{INDEPENDENT}';\nEND IF;\n"
+    );
+    let mut steps = if_missing("{versions}", &versions);
+    for creation in MIGRATION.creations_after(found) {
+        steps += &if_missing(creation.table, creation.sql);
+    }
+    steps += &OWN_TABLES.replace("{select}", "PERFORM");
+    steps += &format!("IF {} THEN\n    RAISE '{STOP_FIRST}';\nEND IF;\n", is_in_use(&DIALECT));
+    for alteration in MIGRATION.alterations {
+        steps += &format!(
+            "IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{}'::regclass AND attname = '{}') THEN\n{}END IF;\n",
+            alteration.table, alteration.column, alteration.sql
+        );
+    }
+    steps + RECORD_VERSIONS
+}
+
+/// One statement that runs the steps in the schema which the expression `schema` names.
+fn script(schema: &str, prefix: &Name, steps: &str) -> String {
+    let tables: Vec<_> = MIGRATION.tables().collect();
+    let steps = grants::around(steps, &tables);
+    let script =
+        format!(include_str!("../../../migrations/postgres/script.sql"), schema = schema, steps = steps);
+    Tables::new(None, prefix).fill(&script).replace("{independent}", INDEPENDENT)
 }
 
 /// IF NOT EXISTS cannot skip an unnamed index, and would lock the table of a named one.
@@ -85,65 +83,66 @@ pub(super) fn if_missing(relation: &str, sql: &str) -> String {
     format!("IF to_regclass('{relation}') IS NULL THEN\n{sql}END IF;\n")
 }
 
-pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Result<(), StoreError> {
-    const CALL: &str = "migrating";
-    let failed = |source| match fault::of_statement(&source) {
-        // The usual advice to run migrate() does not apply here.
-        Fault::Schema => {
-            StoreError::new(Fault::Schema, "migration failed: the tables were modified externally")
-                .with_source(source)
-        }
-        fault => fault::error(fault, CALL, source),
-    };
+pub(super) async fn run(
+    conn: &mut PgConnection,
+    target: &Installation,
+    prefix: &Name,
+) -> Result<(), StoreError> {
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
     lock(&mut transaction, &target.tables).await.map_err(failed)?;
-    let created = grants::missing(&mut transaction, &all_tables(&target.tables)).await.map_err(failed)?;
-    let found =
-        create_and_read_version(&mut transaction, &target.schema, &target.tables).await.map_err(failed)?;
-    let steps = missing(MIGRATIONS, found)?;
-    for step in steps {
-        apply(&mut transaction, &target.tables, step).await.map_err(failed)?;
+    let found = version(&mut transaction, &target.tables).await.map_err(failed)?.unwrap_or(0);
+    let is_pending = is_pending(found)?;
+    if is_pending {
+        let failed = |source| failed_from(found, source);
+        if found == HEARTBEATS_SINCE {
+            refuse_running(found, &running(&mut transaction, &target.tables).await.map_err(failed)?)?;
+        }
+        let script = script(&(DIALECT.text)(&target.schema), prefix, &steps(found));
+        sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut *transaction).await.map_err(failed)?;
     }
-    add_tables(&mut transaction, target).await.map_err(failed)?;
     index::add(&mut transaction, &target.tables).await.map_err(failed)?;
-    grants::close(&mut transaction, &created).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
-    for step in steps {
-        tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");
+    if is_pending {
+        log_migrated(found);
     }
     Ok(())
 }
 
-/// An application may call `migrate()` at every start with a role that cannot create tables. It must still start after an
-/// upgrade, as long as it uses no feature that needs them.
-async fn add_tables(conn: &mut PgConnection, target: &Installation) -> Result<(), sqlx::Error> {
-    let pending = pending(conn, &target.tables).await?;
-    if pending.is_empty() {
-        return Ok(());
-    }
-    let may_create = sqlx::query_scalar("SELECT has_schema_privilege($1, 'CREATE')").bind(&target.schema);
-    let may_create: bool = may_create.persistent(false).fetch_one(&mut *conn).await?;
-    for addition in pending {
-        if may_create {
-            sqlx::raw_sql(AssertSqlSafe(target.tables.fill(addition.sql))).execute(&mut *conn).await?;
-        } else {
-            tracing::warn!(
-                table = addition.name,
-                "this role may not create a table that an optional feature needs; to use that, migrate as the schema's owner"
-            );
+fn failed(source: sqlx::Error) -> StoreError {
+    match fault::of_statement(&source) {
+        // The usual advice to run migrate() does not apply here.
+        Fault::Schema => {
+            let what = "migration failed: a table was altered, or belongs to the application; in that case, set a table prefix or \
+                another schema";
+            StoreError::new(Fault::Schema, what).with_source(source)
         }
+        fault => fault::error(fault, "migrating", source),
     }
-    Ok(())
 }
 
-pub(super) async fn pending(conn: &mut PgConnection, tables: &Tables) -> Result<Vec<Addition>, sqlx::Error> {
-    let mut pending = Vec::new();
-    for addition in ADDITIONS {
-        if !exists(conn, &tables.fill(addition.table)).await? {
-            pending.push(*addition);
+/// The error of an upgrade from version `found`.
+fn failed_from(found: i32, source: sqlx::Error) -> StoreError {
+    let code = source.as_database_error().and_then(|error| error.code());
+    let is_denied = code.as_deref() == Some(INSUFFICIENT_PRIVILEGE);
+    if found == 0 || !is_denied {
+        return failed(source);
+    }
+    let what = format!(
+        "this role may not upgrade the inbox and outbox tables from version {found} to {VERSION}; migrate as their owner"
+    );
+    StoreError::new(Fault::Refused, what).with_source(source)
+}
+
+/// The ids of the consumers and relays that are running.
+async fn running(conn: &mut PgConnection, tables: &Tables) -> Result<Vec<String>, sqlx::Error> {
+    let mut instances = Vec::new();
+    for (table, sql) in heartbeats(&DIALECT) {
+        if exists(conn, &tables.fill(table)).await? {
+            let query = sqlx::query_scalar::<_, String>(AssertSqlSafe(tables.fill(&sql)));
+            instances.extend(query.persistent(false).fetch_all(&mut *conn).await?);
         }
     }
-    Ok(pending)
+    Ok(instances)
 }
 
 async fn lock(conn: &mut PgConnection, tables: &Tables) -> Result<(), sqlx::Error> {
@@ -155,53 +154,11 @@ async fn lock(conn: &mut PgConnection, tables: &Tables) -> Result<(), sqlx::Erro
         .map(drop)
 }
 
-/// Creates the schema and versions table if needed, and returns the version.
-async fn create_and_read_version(
-    conn: &mut PgConnection,
-    schema: &str,
-    tables: &Tables,
-) -> Result<i32, sqlx::Error> {
-    // CREATE … IF NOT EXISTS needs the CREATE privilege even when the schema exists.
-    let found: Option<i32> = sqlx::query_scalar("SELECT 1 FROM pg_namespace WHERE nspname = $1")
-        .bind(schema)
-        .persistent(false)
-        .fetch_optional(&mut *conn)
-        .await?;
-    if found.is_none() {
-        let sql = format!("CREATE SCHEMA {}", quoted(schema));
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await?;
-    }
-    // Migrations are atomic, so an empty versions table has lost its rows.
-    if version(conn, tables).await? == Some(0) && exists(conn, &tables.messages).await? {
-        sqlx::raw_sql(AssertSqlSafe(tables.fill(RECORD_VERSIONS))).execute(&mut *conn).await?;
-    }
-    if let Some(version) = version(conn, tables).await? {
-        return Ok(version);
-    }
-    sqlx::raw_sql(AssertSqlSafe(tables.fill(VERSIONS))).execute(&mut *conn).await?;
-    if sqlx::raw_sql(AssertSqlSafe(tables.fill(IN_PUBLIC))).fetch_all(&mut *conn).await?.is_empty() {
-        let sql = format!("COMMENT ON TABLE {} IS '{INDEPENDENT}'", tables.versions);
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(conn).await?;
-    }
-    Ok(0)
-}
-
-async fn apply(conn: &mut PgConnection, tables: &Tables, step: &Migration) -> Result<(), sqlx::Error> {
-    sqlx::raw_sql(AssertSqlSafe(tables.fill(step.sql))).execute(&mut *conn).await?;
-    sqlx::query(AssertSqlSafe(tables.fill("INSERT INTO {versions} (version, name) VALUES ($1, $2)")))
-        .bind(step.version)
-        .bind(step.name)
-        .persistent(false)
-        .execute(conn)
-        .await
-        .map(drop)
-}
-
 /// Rejects missing tables and other schema versions.
 pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str]) -> Result<(), StoreError> {
     let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
     let found = version(conn, tables).await.map_err(failed)?;
-    current(MIGRATIONS, found.ok_or_else(|| missing_table(&tables.versions))?)?;
+    require_current(found.ok_or_else(|| missing_table(&tables.versions))?)?;
     let mut needed = vec![&*tables.messages, &tables.attempts, &tables.events, &tables.sequences];
     for table in used {
         if !needed.contains(table) {

@@ -8,9 +8,9 @@ use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use scopeguard::ScopeGuard;
+use sqlx::AssertSqlSafe;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, Postgres};
-use sqlx::{AssertSqlSafe, Connection};
 use time::OffsetDateTime;
 
 use super::driver::with_timeout;
@@ -109,8 +109,9 @@ impl PgInbox {
     /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Refused`] if the role may not create them,
-    /// [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
+    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Refused`] if the role may not create or
+    /// alter them, or while a consumer or relay runs on an earlier version of them. [`Fault::Unavailable`] or
+    /// [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
     ///
     /// # Cancel safety
     /// A dropped future has applied either all migrations or none.
@@ -123,30 +124,10 @@ impl PgInbox {
             // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
             let mut conn = self.acquire().await?.detach();
             let target = self.installation_on(&mut conn).await?;
-            migrate::run(&mut conn, &target).await?;
+            migrate::run(&mut conn, &target, &self.0.options.prefix).await?;
             self.0.installation.get_or_init(|| target);
             Ok(())
         })
-    }
-
-    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.
-    ///
-    /// Lease mode, retention, stored failures and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
-        let tables = &self.installation().await?.tables;
-        let mut conn = self.acquire().await?;
-        // A pooler keeps the round trips of one statement on one server connection only in a transaction.
-        let pending = async { migrate::pending(&mut *conn.begin().await?, tables).await };
-        let pending = pending
-            .await
-            .map_err(|source| fault::error(fault::of_statement(&source), "checking the tables", source))?;
-        Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
     /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.

@@ -13,23 +13,14 @@ use super::statements::{self, BEGIN};
 use super::syntax::DIALECT;
 use crate::counters::count_failure;
 use crate::migration::{
-    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, if_not_exists, missing,
-    missing_table,
+    Alteration, HEARTBEATS_SINCE, Migration, OWN_TABLES, RECORD_VERSIONS, SCRIPT_HEADER, STOP_FIRST, VERSION,
+    heartbeats, if_not_exists, is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running,
+    require_current,
 };
+use crate::names::Tables;
 
-const MIGRATIONS: &[Migration] = &[
-    Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/sqlite/0001_inbox.sql") },
-    Migration { version: 2, name: "outbox", sql: include_str!("../../../migrations/sqlite/0002_outbox.sql") },
-    Migration {
-        version: 3,
-        name: "sequences",
-        sql: include_str!("../../../migrations/sqlite/0003_sequences.sql"),
-    },
-];
+const MIGRATION: Migration = migration!("sqlite");
 
-const ADDITIONS: &[Addition] = additions!("sqlite");
-
-/// Leaves the schema version unchanged, as an [`Addition`] does.
 const UNSEQUENCED_INDEX: &str = include_str!("../../../migrations/sqlite/additive/outbox_unsequenced.sql");
 
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
@@ -40,19 +31,41 @@ const FIRST_FAILURE_ID: &str = "INSERT INTO sqlite_sequence (name, seq) SELECT '
     WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = '{prefix}inbox_failures');\n";
 
 impl SqliteInboxOptions {
-    /// Returns what [`migrate`](crate::SqliteInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    /// Returns what [`migrate`](crate::SqliteInbox::migrate) does, as a script for a tool such as `sqlx migrate` or Flyway.
     ///
-    /// It skips what exists, so it also upgrades the tables of an earlier release.
+    /// It also upgrades the tables of an earlier release. SQLite cannot skip a change of columns, so the script fails for tables that
+    /// already have its version.
     #[must_use]
     pub fn migration_sql(&self) -> String {
-        let steps = if_not_exists(VERSIONS, MIGRATIONS, ADDITIONS);
-        let steps: String = steps
-            .split_inclusive('\n')
-            .filter(|line| !line.starts_with("INSERT INTO sqlite_sequence"))
-            .collect();
-        self.tables()
-            .fill(&[SCRIPT_HEADER, &steps, FIRST_FAILURE_ID, UNSEQUENCED_INDEX, RECORD_VERSIONS].concat())
+        let is_current = format!("EXISTS (SELECT 1 FROM {{versions}} WHERE version >= {VERSION})");
+        let not_needed =
+            format!("the tables of aftercommit already have version {VERSION}, so omit this script");
+        let mut script = SCRIPT_HEADER.to_owned() + &creations(0);
+        script += &fail_if(&is_current, &not_needed);
+        script += &fail_if(&is_in_use(&DIALECT), STOP_FIRST);
+        script.extend(MIGRATION.alterations.iter().map(|alteration| alteration.sql));
+        self.tables().fill(&(script + RECORD_VERSIONS))
     }
+}
+
+/// The statements that create what a database at version `found` lacks.
+fn creations(found: i32) -> String {
+    let tables: String = MIGRATION.creations_after(found).map(|creation| creation.sql).collect();
+    // That statement cannot be repeated, unlike `FIRST_FAILURE_ID`.
+    let tables: String = tables
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("INSERT INTO sqlite_sequence"))
+        .collect();
+    let own_tables = OWN_TABLES.replace("{select}", "SELECT");
+    if_not_exists(&[VERSIONS, ";\n", &tables, FIRST_FAILURE_ID, &own_tables, UNSEQUENCED_INDEX].concat())
+}
+
+/// Statements that fail with this message if the condition holds. SQLite raises errors only in constraints and triggers.
+fn fail_if(condition: &str, message: &str) -> String {
+    format!(
+        "CREATE TEMPORARY TABLE aftercommit_check (fails CONSTRAINT \"{message}\" CHECK (NOT fails));\n\
+         INSERT INTO aftercommit_check SELECT {condition};\nDROP TABLE aftercommit_check;\n"
+    )
 }
 
 /// Whether [`run`] has nothing to do. It only reads.
@@ -60,15 +73,7 @@ pub(super) async fn is_current(
     conn: &mut SqliteConnection,
     options: &SqliteInboxOptions,
 ) -> Result<bool, sqlx::Error> {
-    let index = options
-        .tables()
-        .sql("SELECT count(*) > 0 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
-    let has_current_version =
-        version(conn, options).await?.is_some_and(|found| current(MIGRATIONS, found).is_ok());
-    if !has_current_version || !pending(conn, options).await?.is_empty() {
-        return Ok(false);
-    }
-    sqlx::query_scalar::<_, bool>(index).fetch_one(conn).await
+    Ok(version(conn, options).await? == Some(VERSION))
 }
 
 /// Runs in one transaction, whose write lock excludes other instances.
@@ -80,54 +85,50 @@ pub(super) async fn run(
     let failed = |source| fault::error(file, fault::of_own(&source), "migrating", source);
     let tables = options.tables();
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
-    // Migrations are atomic, so an empty versions table has lost its rows.
-    if version(&mut transaction, options).await.map_err(failed)? == Some(0) {
-        sqlx::raw_sql(AssertSqlSafe(options.migration_sql()))
-            .execute(&mut *transaction)
-            .await
-            .map_err(failed)?;
+    let found = version(&mut transaction, options).await.map_err(failed)?.unwrap_or(0);
+    if !is_pending(found).map_err(|error| with_path(file, &error))? {
+        return transaction.commit().await.map_err(failed);
     }
-    let found = if let Some(found) = version(&mut transaction, options).await.map_err(failed)? {
-        found
-    } else {
-        let sql = AssertSqlSafe(tables.fill(VERSIONS));
-        sqlx::raw_sql(sql).execute(&mut *transaction).await.map_err(failed)?;
-        0
-    };
-    let steps = missing(MIGRATIONS, found).map_err(|error| with_path(file, &error))?;
-    for step in steps {
-        apply(&mut transaction, options, step).await.map_err(failed)?;
+    if found == HEARTBEATS_SINCE {
+        let instances = running(&mut transaction, &tables).await.map_err(failed)?;
+        refuse_running(found, &instances).map_err(|error| with_path(file, &error))?;
     }
-    for addition in pending(&mut transaction, options).await.map_err(failed)? {
-        sqlx::raw_sql(AssertSqlSafe(tables.fill(addition.sql)))
-            .execute(&mut *transaction)
-            .await
-            .map_err(failed)?;
-    }
-    sqlx::raw_sql(AssertSqlSafe(tables.fill(UNSEQUENCED_INDEX)))
-        .execute(&mut *transaction)
-        .await
-        .map_err(failed)?;
+    apply(&mut transaction, &tables, found).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
-    for step in steps {
-        tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");
-    }
+    log_migrated(found);
     Ok(())
 }
 
-async fn apply(
+/// The ids of the consumers and relays that are running.
+async fn running(conn: &mut SqliteConnection, tables: &Tables) -> Result<Vec<String>, sqlx::Error> {
+    let mut instances = Vec::new();
+    for (table, sql) in heartbeats(&DIALECT) {
+        if exists(conn, &tables.fill(table)).await? {
+            instances.extend(sqlx::query_scalar::<_, String>(tables.sql(&sql)).fetch_all(&mut *conn).await?);
+        }
+    }
+    Ok(instances)
+}
+
+async fn apply(conn: &mut SqliteConnection, tables: &Tables, found: i32) -> Result<(), sqlx::Error> {
+    sqlx::raw_sql(tables.sql(&creations(found))).execute(&mut *conn).await?;
+    for alteration in MIGRATION.alterations {
+        // It has run if the versions table has lost its rows, as after a schema-only dump.
+        if !has_run(conn, tables, alteration).await? {
+            sqlx::raw_sql(tables.sql(alteration.sql)).execute(&mut *conn).await?;
+        }
+    }
+    sqlx::raw_sql(tables.sql(RECORD_VERSIONS)).execute(conn).await.map(drop)
+}
+
+async fn has_run(
     conn: &mut SqliteConnection,
-    options: &SqliteInboxOptions,
-    step: &Migration,
-) -> Result<(), sqlx::Error> {
-    let tables = options.tables();
-    sqlx::raw_sql(AssertSqlSafe(tables.fill(step.sql))).execute(&mut *conn).await?;
-    sqlx::query(AssertSqlSafe(tables.fill("INSERT INTO {versions} (version, name) VALUES (?1, ?2)")))
-        .bind(step.version)
-        .bind(step.name)
-        .execute(conn)
-        .await
-        .map(drop)
+    tables: &Tables,
+    alteration: &Alteration,
+) -> Result<bool, sqlx::Error> {
+    let table = tables.fill(alteration.table);
+    let query = sqlx::query_scalar("SELECT count(*) > 0 FROM pragma_table_info(?1) WHERE name = ?2");
+    query.bind(table.trim_matches('"')).bind(alteration.column).fetch_one(conn).await
 }
 
 /// Rejects missing tables and other schema versions.
@@ -140,7 +141,7 @@ pub(super) async fn check(
     let tables = options.tables();
     let found = version(conn, options).await.map_err(failed)?;
     let found = found.ok_or_else(|| with_path(file, &missing_table(&tables.versions)))?;
-    current(MIGRATIONS, found).map_err(|error| with_path(file, &error))?;
+    require_current(found).map_err(|error| with_path(file, &error))?;
     for table in [&tables.messages, &tables.attempts, &tables.events, &tables.sequences] {
         if !exists(conn, table).await.map_err(failed)? {
             return Err(with_path(file, &missing_table(table)));
@@ -152,19 +153,6 @@ pub(super) async fn check(
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await.map_err(failed)?;
     }
     Ok(())
-}
-
-pub(super) async fn pending(
-    conn: &mut SqliteConnection,
-    options: &SqliteInboxOptions,
-) -> Result<Vec<Addition>, sqlx::Error> {
-    let mut pending = Vec::new();
-    for addition in ADDITIONS {
-        if !exists(conn, &options.tables().fill(addition.table)).await? {
-            pending.push(*addition);
-        }
-    }
-    Ok(pending)
 }
 
 pub(super) fn with_path(file: &Path, error: &StoreError) -> StoreError {

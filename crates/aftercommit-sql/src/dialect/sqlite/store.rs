@@ -116,8 +116,8 @@ impl SqliteInbox {
     /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Unavailable`] or [`Fault::Conflict`] if a
-    /// retry may succeed. A failed migration changes nothing.
+    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Refused`] while a consumer or relay runs on an earlier
+    /// version of them, [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
     ///
     /// # Cancel safety
     /// A dropped future has applied either all migrations or none.
@@ -141,21 +141,6 @@ impl SqliteInbox {
             }
             result
         })
-    }
-
-    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without the prefix.
-    ///
-    /// Lease mode, retention, stored failures and [`InboxAdmin`](aftercommit_inbox::InboxAdmin) need them.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
-        let pending = migrate::pending(&mut *self.acquire().await?, &self.0.options).await;
-        let pending = pending.map_err(|source| self.error("checking the tables", source))?;
-        Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
     /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
@@ -185,10 +170,14 @@ impl SqliteInbox {
 
     /// Fails if one of these optional tables is missing.
     pub(super) async fn require_tables(&self, tables: &[&str]) -> Result<(), StoreError> {
-        match self.pending_tables().await?.iter().find(|table| tables.contains(table)) {
-            Some(table) => Err(migrate::with_path(&self.0.file(), &missing_table(table))),
-            None => Ok(()),
+        let mut conn = self.acquire().await?;
+        for table in tables {
+            let exists = migrate::exists(&mut conn, &self.tables().fill(&format!("{{prefix}}{table}"))).await;
+            if !exists.map_err(|source| self.error("checking the tables", source))? {
+                return Err(migrate::with_path(&self.0.file(), &missing_table(table)));
+            }
         }
+        Ok(())
     }
 
     /// Builds a query, filling in the table names.

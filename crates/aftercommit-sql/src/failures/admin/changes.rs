@@ -9,9 +9,10 @@ use aftercommit_inbox::letters::Letter;
 
 use super::{conditions, rows};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};
+use crate::failures::auto_replays::NO_TRIGGER;
 use crate::failures::keys::{delete_empty_keys, key_ids};
 use crate::failures::storing::Columns;
-use crate::failures::{placeholders, successors};
+use crate::failures::successors;
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;
@@ -62,7 +63,6 @@ pub(super) async fn apply(
         }
         changed.extend(ids);
     }
-    sql.extend((state == State::Dead).then(|| placeholders::delete(dialect, &changed)));
     // Without a running consumer, a key without rows would stay overdue.
     sql.push(delete_empty_keys(dialect, &keys, "owner IS NULL"));
     db.write(CALL, &sql.join("; "), &[]).await?;
@@ -79,8 +79,8 @@ pub(super) async fn dead_letter(db: &mut dyn Executor, ids: &[i64]) -> Result<Ve
     let changed = rows::ids(&rows);
     let now = dialect.clock.now;
     let mut sql = vec![format!(
-        "UPDATE {{failures}} {} SET state = 'dead', due_at = {now}, last_failed_at = coalesce(last_failed_at, stored_at), {} \
-         WHERE id IN ({})",
+        "UPDATE {{failures}} {} SET state = 'dead', due_at = {now}, last_failed_at = coalesce(last_failed_at, stored_at), \
+         {NO_TRIGGER}, {} WHERE id IN ({})",
         dialect.using("PRIMARY"),
         noted(dialect, DEAD_LETTERED),
         list(&changed)
@@ -147,7 +147,10 @@ fn replayed(dialect: &Dialect, state: State) -> String {
         return format!("due_at = CASE WHEN due_at > {now} THEN {now} ELSE due_at END");
     }
     let note = noted(dialect, REPLAYED);
-    format!("state = 'waiting', due_at = {now}, attempts = 0, sequence = 0, last_applied = NULL, {note}")
+    format!(
+        "state = 'waiting', due_at = {now}, attempts = 0, gap_sequence = 0, gap_last_applied = NULL, {NO_TRIGGER}, \
+         blocks_key = false, {note}"
+    )
 }
 
 /// The assignment that adds an action to a row's history.

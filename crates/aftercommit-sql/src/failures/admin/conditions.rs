@@ -4,7 +4,6 @@ use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Query, Span};
 
 use crate::executor::{Database, Dialect, list};
-use crate::failures::placeholders::is_message;
 
 /// The time by which lists are sorted, as the indexes have it.
 pub(super) const fn time(dialect: &Dialect) -> &'static str {
@@ -61,7 +60,6 @@ pub(super) fn filters(db: &dyn Database, query: &Query) -> String {
         // An id is more selective.
         key_prefix(db, query).filter(|_| query.message_id.is_none()),
         Some(within_group(db, query)),
-        (query.state == State::Retrying).then(is_message),
     ])
 }
 

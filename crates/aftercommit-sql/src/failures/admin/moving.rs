@@ -11,7 +11,6 @@ use super::{Admin, rows};
 use crate::executor::{Dialect, Durability, Executor, Row, list};
 use crate::failures::envelope;
 use crate::failures::keys::{delete_empty_keys, has_key};
-use crate::failures::placeholders::is_message;
 
 const CALL: &str = "moving stored messages";
 
@@ -79,9 +78,8 @@ async fn move_rows(
         ));
     }
     let lock = format!(
-        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND sequence <> 0, NOT {} \
+        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND gap_sequence <> 0 \
          FROM {{failures}} {} WHERE {selected} ORDER BY id {for_update}",
-        is_message(),
         dialect.using("PRIMARY")
     );
     let locked = db.write(CALL, &lock, &[]).await?;
@@ -125,17 +123,18 @@ fn update(
     // Under its message key, the dead letter of an early event would block the missing event.
     let key = row.bytes(4).filter(|_| !was_early);
     let key_id = key.map_or_else(|| fingerprint.clone(), |key| to.key_id(&key).to_string());
-    // A placeholder is found by its fingerprint.
-    let fingerprint = if row.is_true(8) { row.string(1) } else { fingerprint.clone() };
     let mut changes = vec![format!(
         "source = {}, fingerprint = {}, key_id = '{key_id}'",
         (dialect.text)(&to.source),
-        (dialect.text)(&fingerprint)
+        (dialect.text)(fingerprint)
     )];
     changes.extend((new_source == NewSource::MayHaveDelivered).then(|| noted(dialect, "moved")));
     // An aggregate's name may depend on the source, so an instance has to find the gap again.
     changes.extend(is_early.then(|| {
-        format!("state = 'waiting', due_at = {}, sequence = 0, last_applied = NULL", dialect.clock.now)
+        format!(
+            "state = 'waiting', due_at = {}, gap_sequence = 0, gap_last_applied = NULL",
+            dialect.clock.now
+        )
     }));
     format!("UPDATE {{failures}} SET {} WHERE id = {id}", list(changes))
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::{Admin, changes, rows, stats};
 use crate::executor::{Row, list};
-use crate::failures::marks::PROVISIONAL_DEAD;
+use crate::failures::auto_replays::TRAFFIC;
 use crate::failures::storing::IS_PROVISIONAL;
 use crate::failures::successors::{self, FOLLOWED, IS_TRACKED};
 
@@ -107,12 +107,12 @@ async fn dead_letters(admin: &Admin, keys: &BTreeSet<KeyId>, span: Span) -> Resu
 /// Looks up the successors of these dead letters.
 async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>) -> Result<(), StoreError> {
     let sql = format!(
-        "SELECT id, key_id, consumer_name, history, last_applied FROM {{failures}} WHERE id IN ({})",
+        "SELECT id, key_id, consumer_name, history, awaits FROM {{failures}} WHERE id IN ({})",
         list(ids)
     );
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
     for row in admin.read_batch(&sql).await? {
-        let history = History::of(row.text(3).unwrap_or_default(), row.int(4) == Some(PROVISIONAL_DEAD));
+        let history = History::of(row.text(3).unwrap_or_default(), row.text(4) == Some(TRAFFIC));
         consumers.entry(row.string(2)).or_default().extend(id_and_key(&row).map(|row| (row, history)));
     }
     for (consumer, dead_letters) in consumers {

@@ -7,7 +7,6 @@ use super::conditions;
 use super::database::Admin;
 use super::rows::text;
 use crate::executor::{Row, list};
-use crate::failures::placeholders::is_message;
 
 pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {
     let sql = format!(
@@ -61,14 +60,13 @@ pub(super) async fn backlogs(admin: &Admin, query: &Query) -> Result<Vec<Backlog
     let sql = format!(
         "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \
          FROM (SELECT consumer_name || '' AS consumer, source, {} FROM {{failures}} \
-         WHERE key_id >= '' AND state <> 'dead' AND {} AND {} GROUP BY 1, 2) AS b ORDER BY 1, 2",
+         WHERE key_id >= '' AND state <> 'dead' AND {} GROUP BY 1, 2) AS b ORDER BY 1, 2",
         dialect.clock.micros_between("min(due_at)", dialect.clock.now),
         list(
             ["waiting", "retrying", "early"]
                 .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
         ),
         conditions::scope(dialect, query),
-        is_message(),
     );
     let backlog = |row: &Row| {
         let mut backlog = Backlog::default();

@@ -23,33 +23,16 @@ async fn interrupted_migration_can_be_run_again(sandbox: &Sandbox) {
     let proxy =
         Proxy::start(format!("{}:{}", server.get_host(), server.get_port()).parse().unwrap()).unwrap();
     let store = store_with(server.port(proxy.addr().port()), "DO 0", MySqlInboxOptions::default());
-    for statement in
-        ["VALUES (1, 'inbox')", "VALUES (2, 'outbox')", "`inbox_failure_keys` (", "`inbox_audit` ("]
-    {
+    for statement in ["get_lock(", "`inbox_failure_keys` ("] {
         let _trigger = proxy.cut_before(Direction::ToServer, Pattern::bytes(statement));
         assert_eq!(store.migrate().await.unwrap_err().fault(), Fault::Unavailable, "{statement}");
     }
-    assert_eq!(
-        store.pending_tables().await.unwrap(),
-        [
-            "inbox_audit",
-            "outbox_routes",
-            "inbox_successes",
-            "inbox_mirror",
-            "inbox_conditions",
-            "inbox_losses",
-            "outbox_relays",
-            "inbox_discards",
-            "inbox_deployments",
-            "inbox_rebuilds"
-        ]
-    );
+    store.migrate().await.unwrap();
     // As after a crash of the server between the two tables of the first version.
     sandbox.execute("DELETE FROM {s}.inbox_schema_versions; DROP TABLE {s}.inbox_attempts").await.unwrap();
     assert_eq!(store.check().await.unwrap_err().fault(), Fault::Schema);
     store.migrate().await.unwrap();
     store.check().await.unwrap();
-    assert_eq!(store.pending_tables().await.unwrap(), [""; 0]);
 }
 
 async fn application_table_is_not_mistaken_for_the_outbox(sandbox: &Sandbox) {
@@ -66,7 +49,7 @@ async fn longest_prefix_works_in_a_new_database(sandbox: &Sandbox) {
     store.migrate().await.unwrap();
     store.outbox().check().await.unwrap();
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
-    assert_eq!((store.schema().await.unwrap(), store.pending_tables().await.unwrap()), (schema, vec![]));
+    assert_eq!(store.schema().await.unwrap(), schema);
     sandbox.execute("DROP DATABASE {s}_new").await.unwrap();
 }
 

@@ -1,0 +1,47 @@
+//! The rules for rows that run again by themselves. Their [`Trigger`] is stored in the columns `awaits` and `route_version`.
+
+use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_inbox::failures::{MissingRoute, PendingReplay, Record, Scope, State, Transition, Trigger};
+
+/// The trigger of a row after a transition, with texts that can be stored.
+pub(crate) fn after(transition: &Transition) -> Option<Trigger> {
+    let storable = |text: Option<&String>| text.map(|text| readable(text, MAX_FIELD));
+    match (transition.trigger.as_ref()?, transition.state()) {
+        (Trigger::Traffic, State::Retrying | State::Dead) => Some(Trigger::Traffic),
+        (Trigger::Route(route), State::Dead) => {
+            let route =
+                MissingRoute::new(storable(route.event_type.as_ref()), storable(route.version.as_ref()));
+            Some(Trigger::Route(route))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a transition leaves a dead letter with a key that only an outage may have caused.
+pub(crate) fn is_provisional_with_key(record: &Record, transition: &Transition) -> bool {
+    let is_provisional = transition.state() == State::Dead && transition.trigger == Some(Trigger::Traffic);
+    is_provisional && record.ordering_key.is_some()
+}
+
+/// The state and the attempts with which a row runs again, or `None` if it is not its turn.
+pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<(State, u32)> {
+    if *row.stamp.trigger.as_ref()? == Trigger::Traffic {
+        return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt.into())));
+    }
+    // It has not run yet, so the later rows of its key can be loaded with it.
+    row.stamp.first_unfinished.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
+}
+
+/// Whether a row is a dead letter that does not block its key.
+pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
+    let blocks = scope.dead_letters_block || (scope.blocks_keys && row.stamp.blocks_key);
+    row.state == State::Dead && !blocks
+}
+
+/// Why a row runs again, for its history.
+pub(crate) const fn reason(row: &PendingReplay) -> &'static str {
+    match row.stamp.trigger {
+        Some(Trigger::Route(_)) => "a deployment has its route",
+        _ => "traffic has returned",
+    }
+}
