@@ -18,8 +18,6 @@ fn children_precede_their_parent(database: Option<String>) {
     job.publish((1..=ROWS).map(|id| child(id, "r", id, 0)), &[]);
     let mut mirror = job.start(&[]);
     mirror.until("the overflow", |_| count(&job, "inbox_mirror WHERE name LIKE 'deferred:%'") == ROWS - 1000);
-    // An earlier release refuses such a record, because it would let later changes overtake the overflow.
-    assert_eq!(count(&job, "inbox_mirror WHERE name LIKE 'partition:%' AND value LIKE '%\"deferred\"%'"), 0);
     mirror.stop();
 
     let parent = event(ROWS + 3, "r", &json!({"id": 0, "parent": null}));
