@@ -131,6 +131,26 @@ fn query_macros_use_chrono_and_with_the_released_feature_time() {
     assert!(project.build().env("DATABASE_URL", database.url()).status().unwrap().success());
 }
 
+/// `book-tests` compiles the other released programs, but lacks the dependencies of these.
+#[test]
+fn projects_of_release_0_4_0_build() {
+    let database = Database::new();
+    for (page, package) in [
+        ("guides-other-drivers.md", "orders-tokio-postgres"),
+        ("guides-other-drivers.md", "orders-diesel"),
+        ("reference-features.md", "orders-chrono"),
+    ] {
+        let page = format!("../integration-tests/book-tests/releases/0.4.0/{page}");
+        let mut project = StandaloneProject::new(&page, package);
+        // Other tests run today's programs from the same target directory.
+        project.manifest = project.manifest.replace(package, &format!("released-{package}"));
+        let variables = format!("DATABASE_URL={}", database.url());
+        std::fs::write(project.folder.path().join(".env"), variables).unwrap();
+        let output = project.compile();
+        assert!(output.status.success(), "{package}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
 /// The tutorial is the project for the two mistakes below.
 #[test]
 fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {

@@ -2,11 +2,18 @@
 
 use toml::de::DeTable;
 
-use crate::pages::{Page, pages};
+use crate::pages::{Page, pages, released_pages};
 
 #[allow(dead_code, reason = "nothing calls an example")]
 mod rust {
     include!(concat!(env!("OUT_DIR"), "/pages.rs"));
+}
+
+/// If one of these needs a change, that change is an upgrade step in the changelog.
+#[allow(dead_code, unreachable_pub, reason = "each was a program of its own, and nothing calls it")]
+#[allow(clippy::empty_enums, reason = "SeaORM's macro generates one")]
+mod released {
+    include!(concat!(env!("OUT_DIR"), "/released.rs"));
 }
 
 /// The other tests would not see an indented block, or one marked `rust,ignore`.
@@ -55,7 +62,8 @@ fn toml_and_json_blocks_parse() {
 
 #[test]
 fn manifests_name_existing_features() {
-    let pages = pages();
+    let mut pages = pages();
+    pages.extend(released_pages());
     let lines = pages.iter().flat_map(|page| page.blocks("toml")).flat_map(str::lines);
     let lists = lines.filter_map(|line| line.strip_prefix("aftercommit = ")?.split_once("features = ["));
     let features = Vec::from_iter(lists.flat_map(|(_, list)| list.split('"').skip(1).step_by(2)));

@@ -8,7 +8,7 @@ mod names;
 mod pages;
 mod structure;
 
-use pages::{Page, pages, root};
+use pages::{Page, pages, released_pages, root};
 
 const CONSUMER: &str = "examples/examples/consumer.rs";
 
@@ -44,6 +44,13 @@ fn relative_links_resolve() {
 fn commands_exist() {
     let (found, errors) = commands::check(&pages());
     assert!(found > 10, "found only {found} commands; has the notation changed?");
+    assert!(errors.is_empty(), "{errors:#?}");
+}
+
+#[test]
+fn released_installation_commands_name_existing_features() {
+    let (found, errors) = commands::check(&released_pages());
+    assert!(found > 0, "found no commands; has the notation changed?");
     assert!(errors.is_empty(), "{errors:#?}");
 }
 

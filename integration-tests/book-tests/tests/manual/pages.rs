@@ -22,6 +22,12 @@ pub(crate) fn pages() -> Vec<Page> {
     paths.iter().map(|path| Page::read(path)).collect()
 }
 
+/// The code of the released manuals.
+pub(crate) fn released_pages() -> Vec<Page> {
+    let files = files(&root().join("integration-tests/book-tests/releases"));
+    files.iter().map(|file| Page::read(file.strip_prefix(root()).unwrap().to_str().unwrap())).collect()
+}
+
 /// The files in this folder and below it.
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
