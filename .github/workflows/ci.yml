@@ -82,9 +82,6 @@ jobs:
       AFTERCOMMIT_ROCKETMQ_VERSION: ${{ matrix.rocketmq }}
     steps:
       - uses: actions/checkout@v5
-        with:
-          # The full tier builds the commits of earlier releases.
-          fetch-depth: 0
       - uses: ./.github/actions/prepare
       - uses: actions/download-artifact@v6
         with:

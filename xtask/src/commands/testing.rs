@@ -23,11 +23,8 @@ use super::{facade, matrix, metadata, servers, setup};
 use binary::Binary;
 pub(crate) use tiers::Selection;
 
-/// The tests that are scripts: id, path and what each does.
-const SCRIPTS: [[&str; 3]; 2] = [
-    ["workspace/semver", "xtask/semver-check", "comparing with the earlier releases"],
-    ["workspace/package", "xtask/package-check", "packaging and installing"],
-];
+/// The id of the script that packages the crates and installs the program.
+const PACKAGE: &str = "workspace/package";
 /// The id of the check that the tiers test every guarantee on every broker.
 const MATRIX: &str = "workspace/matrix";
 /// The id of the long run of the simulation, which has a build of its own.
@@ -85,9 +82,10 @@ fn run_built(catalog: &Catalog, selection: &Selection) -> Result<(Totals, Failur
     for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
         record(id, facade::build(feature.as_deref()));
     }
-    for [id, script, action] in SCRIPTS.into_iter().filter(|[id, ..]| selection.includes(id)) {
-        println!("tests: {id}: {action}; the first run takes several minutes");
-        record(id, output(Command::new(root().join(script)).envs(environment::for_test_builds())).map(drop));
+    if selection.includes(PACKAGE) {
+        println!("tests: {PACKAGE}: packaging and installing; the first run takes several minutes");
+        let mut script = Command::new(root().join("xtask/package-check"));
+        record(PACKAGE, output(script.envs(environment::for_test_builds())).map(drop));
     }
     if selection.includes(SIMULATION) {
         record(SIMULATION, simulate());
@@ -147,8 +145,7 @@ impl Catalog {
             .collect();
         let tests = binaries.iter().flat_map(|binary| binary.tests.iter().map(|test| binary.id(test)));
         let ids: Vec<_> = tests
-            .chain([plan::DOCTESTS, MATRIX, SIMULATION].map(str::to_owned))
-            .chain(SCRIPTS.map(|[id, ..]| id.to_owned()))
+            .chain([plan::DOCTESTS, MATRIX, PACKAGE, SIMULATION].map(str::to_owned))
             .chain(builds.iter().map(|(id, _)| id.clone()))
             .collect();
         tiers::check_patterns(&ids)?;

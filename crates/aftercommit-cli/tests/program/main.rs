@@ -177,16 +177,6 @@ mod stored;
 mod suite;
 #[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
 mod telemetry;
-#[cfg(all(
-    feature = "config",
-    feature = "kafka",
-    feature = "postgres",
-    feature = "mysql",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "sqlite",
-    feature = "sqlqueue"
-))]
+#[cfg(feature = "full")]
 mod upgrade;
 mod variables;

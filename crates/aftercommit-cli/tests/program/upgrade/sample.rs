@@ -1,0 +1,215 @@
+//! Loads a release's recorded data into a new database, and runs the program on it.
+
+use std::fs;
+use std::io::Read as _;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
+use test_servers::services::mysql::Flavor;
+
+use crate::run::Home;
+use crate::service::{Service, query};
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../aftercommit-sql/tests/compat");
+
+/// A dead letter that is older than the retention is not replayed, and the samples keep ageing.
+const RETENTION: &str = "36500d";
+
+/// An empty database.
+pub(super) enum Store {
+    Postgres(crate::database::Database),
+    MySql(crate::mysql::Database),
+    Sqlite,
+}
+
+impl Store {
+    pub(super) fn on_postgres() -> Self {
+        Self::Postgres(crate::database::Database::new())
+    }
+
+    pub(super) fn on_mysql() -> Self {
+        Self::MySql(crate::mysql::Database::new(Flavor::MySql))
+    }
+
+    pub(super) fn on_sqlite() -> Self {
+        Self::Sqlite
+    }
+
+    /// How the files of a sample name it.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Postgres(_) => "postgres",
+            Self::MySql(_) => "mysql",
+            Self::Sqlite => "sqlite",
+        }
+    }
+
+    fn url(&self, home: &Home) -> String {
+        match self {
+            Self::Postgres(database) => database.url(),
+            Self::MySql(database) => {
+                let mut url = String::new();
+                database.run(|own| own.clone_into(&mut url));
+                url
+            }
+            Self::Sqlite => format!("sqlite:{}", home.path("store.db").display()),
+        }
+    }
+}
+
+fn extend_retention(config: &Path) {
+    let recorded = fs::read_to_string(config).unwrap();
+    let others: Vec<_> = recorded.lines().filter(|line| !line.starts_with("retention =")).collect();
+    fs::write(config, format!("retention = '{RETENTION}'\n{}", others.join("\n"))).unwrap();
+}
+
+/// [`query`] cannot run a dump, whose calls of `setval` return numbers.
+fn restore_postgres(url: &str, dump: String) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut connection = PgConnection::connect(url).await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(dump)).execute(&mut connection).await.unwrap();
+    });
+}
+
+/// A migrated copy of a sample, with its config files.
+pub(super) struct Sample {
+    home: Home,
+    database: String,
+    broker: String,
+    /// Where the consumers post to. It never responds.
+    endpoint: TcpListener,
+    _store: Store,
+}
+
+impl Sample {
+    pub(super) fn migrated(folder: &str, store: Store) -> Self {
+        let home = Home::new();
+        for entry in fs::read_dir(Path::new(SAMPLES).join(folder)).unwrap() {
+            let entry = entry.unwrap();
+            let name = entry.file_name().into_string().unwrap();
+            let own_queue = format!("{}-queue.db", store.name());
+            let copy = if name == own_queue { "queue.db" } else { &name };
+            fs::copy(entry.path(), home.path(copy)).unwrap();
+            if name.ends_with(".toml") {
+                extend_retention(&home.path(copy));
+            }
+        }
+        let database = store.url(&home);
+        let dump = || fs::read_to_string(home.path(&format!("{}.sql", store.name()))).unwrap();
+        match store {
+            Store::Postgres(_) => restore_postgres(&database, dump()),
+            Store::MySql(_) => drop(query(&database, &dump())),
+            Store::Sqlite => {}
+        }
+        let has_queues = matches!(store, Store::Postgres(_)) && dump().contains("aftercommit_queue_messages");
+        let broker = if has_queues { database.clone() } else { "sqlqueue:queue.db".to_owned() };
+        let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sample = Self { home, database, broker, endpoint, _store: store };
+        if has_queues {
+            sample.run(&format!("migrate --broker {}", sample.broker));
+        } else {
+            sample.run("migrate");
+        }
+        sample
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let arguments: Vec<_> = line.split(' ').collect();
+        let mut command = self.home.command(&arguments);
+        command.env("AFTERCOMMIT_DATABASE_URL", &self.database);
+        command.env("AFTERCOMMIT_BROKER_URL", &self.broker);
+        command.env("HOOK_URL", format!("http://{}/", self.endpoint.local_addr().unwrap()));
+        command
+    }
+
+    /// Runs a command that must exit with this code, and returns its standard output.
+    fn run_expecting(&self, line: &str, code: i32) -> String {
+        let output = self.command(line).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{line}\n{printed}\n{errors}");
+        printed
+    }
+
+    pub(super) fn run(&self, line: &str) -> String {
+        self.run_expecting(line, 0)
+    }
+
+    pub(super) fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --json"))).unwrap()
+    }
+
+    pub(super) fn assert_prints(&self, line: &str, text: &str) {
+        let printed = self.run(line);
+        assert!(printed.contains(text), "{line}: no {text:?} in\n{printed}");
+    }
+
+    /// The findings of a status that needs attention.
+    pub(super) fn findings(&self) -> Vec<Value> {
+        let status: Value = serde_json::from_str(&self.run_expecting("status --json", 1)).unwrap();
+        status["findings"].as_array().unwrap().clone()
+    }
+
+    /// The sorted ids of a consumer's stored messages in this state.
+    pub(super) fn stored(&self, consumer: &str, state: &str) -> Vec<String> {
+        let list = self.json(&format!("dlq list --failures database --consumer {consumer} --state {state}"));
+        let messages = list["letters"].as_array().unwrap();
+        let mut ids: Vec<_> =
+            messages.iter().map(|it| it["messageId"].as_str().unwrap().to_owned()).collect();
+        ids.sort();
+        ids
+    }
+
+    pub(super) fn start(&self, line: &str) -> Service {
+        Service::spawn(&self.home, &mut self.command(line))
+    }
+
+    pub(super) fn consume(&self, config: &str) -> Service {
+        self.start(&format!("consume --config {config}"))
+    }
+
+    pub(super) fn replay(&self, config: &str) {
+        self.run(&format!("dlq replay --config {config} --all --retention {RETENTION} --wait 50ms"));
+    }
+
+    pub(super) fn write(&self, file: &str, content: &str) {
+        fs::write(self.home.path(file), content).unwrap();
+    }
+
+    /// Publishes the message `ACCOUNT-DIGIT`, whose handler appends the digit to the account's digits.
+    pub(super) fn publish_entry(&self, config: &str, account: &str, digit: u8) {
+        let entry = json!({ "id": format!("{account}-{digit}"), "account": account, "n": digit });
+        self.write("entry.jsonl", &entry.to_string());
+        self.run(&format!("publish entry.jsonl --config {config} --id /id --key /account --type entry"));
+    }
+
+    pub(super) fn query(&self, sql: &str) -> Vec<String> {
+        query(&self.database, sql)
+    }
+
+    /// The digits of these accounts, in the order of their names. They show each effect and its order.
+    pub(super) fn digits(&self, accounts: &[&str]) -> Vec<String> {
+        let names = accounts.join("', '");
+        self.query(&format!(
+            "SELECT CAST(digits AS text) FROM accounts WHERE name IN ('{names}') ORDER BY name"
+        ))
+    }
+
+    /// Waits until the accounts have these digits.
+    pub(super) fn until_digits(&self, consumer: &mut Service, accounts: &[&str], digits: &[&str]) {
+        consumer.until(&format!("{digits:?} in {accounts:?}"), |_| self.digits(accounts) == digits);
+    }
+
+    /// Checks that no consumer has posted. They must have exited, so that their connections are closed.
+    pub(super) fn assert_no_request(&self) {
+        self.endpoint.set_nonblocking(true).unwrap();
+        for mut connection in self.endpoint.incoming().map_while(Result::ok) {
+            let mut request = String::new();
+            connection.read_to_string(&mut request).unwrap();
+            assert_eq!(request, "");
+        }
+    }
+}
