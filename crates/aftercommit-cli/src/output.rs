@@ -3,11 +3,11 @@
 
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::is_terminal_control;
 use aftercommit_diagnostics::command;
+use parking_lot::Mutex;
 
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
@@ -46,10 +46,10 @@ pub(crate) fn raw(bytes: &[u8]) {
 /// Records the result of a write to stdout.
 pub(crate) fn record_write(written: std::io::Result<()>) {
     IS_OPEN.fetch_and(written.is_ok(), Ordering::Relaxed);
-    if let (Err(error), Ok(mut write_error)) = (written, WRITE_ERROR.lock())
+    if let Err(error) = written
         && error.kind() != ErrorKind::BrokenPipe
     {
-        write_error.get_or_insert(error);
+        WRITE_ERROR.lock().get_or_insert(error);
     }
 }
 
@@ -86,5 +86,5 @@ pub(crate) fn escaped(text: impl Display) -> String {
 
 /// Takes the recorded write error, if any.
 pub(crate) fn write_error() -> Option<std::io::Error> {
-    WRITE_ERROR.lock().ok()?.take()
+    WRITE_ERROR.lock().take()
 }

@@ -4,7 +4,6 @@ mod changes;
 mod largest;
 mod lines;
 mod template;
-mod utf16;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! `consumer rebuild`.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use aftercommit::admin::{Admin, Operation, Rebuild, RebuildError, RebuildProgress};
 use aftercommit::core::ConsumerName;
 use aftercommit_diagnostics::command::CommandError;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -53,7 +53,7 @@ pub(super) async fn run(
 }
 
 fn show(progress: RebuildProgress, shown_at: &Mutex<Option<Instant>>) {
-    let mut shown_at = shown_at.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shown_at = shown_at.lock();
     if shown_at.is_some_and(|time| time.elapsed() < PROGRESS_INTERVAL) {
         return;
     }

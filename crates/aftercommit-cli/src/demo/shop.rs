@@ -1,7 +1,7 @@
 //! `demo --console`: a shop in a temporary folder, whose orders pass through the outbox, a queue file and three consumers.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit::core::BoxError;
@@ -13,6 +13,7 @@ use aftercommit::{
     handler_fn,
 };
 use aftercommit_diagnostics::command::CommandError;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -104,7 +105,7 @@ async fn handle(
 ) -> Result<Handled, Failure> {
     let order: Value = aftercommit::inbox::json(message)?;
     let number = order["number"].as_u64().unwrap_or_default();
-    let is_first_attempt = || fixed.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+    let is_first_attempt = || fixed.lock().insert(number);
     match consumer {
         "billing" if !order["total"].is_number() => {
             return Err(Failure::poison(format!("the total of order {number} is not a number")));

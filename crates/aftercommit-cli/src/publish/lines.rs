@@ -6,8 +6,8 @@ use std::path::Path;
 
 use aftercommit::core::inert;
 use aftercommit_diagnostics::command::CommandError;
+use encoding_rs_io::DecodeReaderBytes;
 
-use super::utf16::Utf16;
 use crate::output;
 
 /// No broker accepts more by default, so a longer line is not read into memory.
@@ -42,8 +42,13 @@ impl Input {
         self,
         mut each: impl FnMut(u64, &[u8]) -> Result<bool, String>,
     ) -> Result<(), CommandError> {
-        let Self { name, reader } = self;
-        let mut reader = as_utf8(reader).map_err(|error| unreadable(&name, &error))?;
+        let Self { name, mut reader } = self;
+        // Windows PowerShell writes UTF-16 when output is redirected.
+        let start = reader.fill_buf().map_err(|error| unreadable(&name, &error))?;
+        let is_utf16 = matches!(start, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        if is_utf16 {
+            reader = Box::new(BufReader::new(DecodeReaderBytes::new(reader)));
+        }
         let mut line = Vec::new();
         for number in 1.. {
             let invalid =
@@ -59,6 +64,11 @@ impl Input {
                     MAX_LINE >> 20
                 )));
             }
+            // The decoder replaces invalid input, which must not be published as if it were the original.
+            if is_utf16 && String::from_utf8_lossy(&line).contains(char::REPLACEMENT_CHARACTER) {
+                let what = "the line has invalid UTF-16 or U+FFFD; correct it, or save the file as UTF-8";
+                return Err(invalid(what.to_owned()));
+            }
             // Concatenated files have a byte order mark at the start of each.
             let text = line.strip_prefix(UTF8_BOM).unwrap_or(&line).trim_ascii();
             if length == 0 || !text.is_empty() && !each(number, text).map_err(invalid)? {
@@ -67,16 +77,6 @@ impl Input {
         }
         Ok(())
     }
-}
-
-/// Converts UTF-16, which Windows PowerShell writes when output is redirected.
-fn as_utf8(mut reader: Box<dyn BufRead + Send>) -> io::Result<Box<dyn BufRead + Send>> {
-    let unit = match reader.fill_buf()? {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Ok(reader),
-    };
-    Ok(Box::new(BufReader::new(Utf16::new(reader, unit))))
 }
 
 fn unreadable(name: &str, error: &io::Error) -> CommandError {
@@ -110,6 +110,22 @@ mod tests {
         }
         let reader = Box::new(BufReader::new(b"\xff\xfe1\0\n\0".chain(Unreadable)));
         Input { name: "f".to_owned(), reader }.for_each(|_, _| Ok(false)).unwrap();
+    }
+
+    #[test]
+    fn utf16_characters_may_span_buffers() {
+        let text = "a\u{1f600}é\u{1f600}€".repeat(5000);
+        let bytes = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect();
+        assert_eq!(lines(bytes), [(1, text)]);
+    }
+
+    #[test]
+    fn invalid_utf16_is_refused() {
+        for invalid in [&b"\xd8\0\0b"[..], b"\xd8\0", b"\0"] {
+            let reader = Box::new(Cursor::new([b"\xfe\xff\x001\0\n\0a", invalid].concat()));
+            let error = Input { name: "f".to_owned(), reader }.for_each(|_, _| Ok(true)).unwrap_err();
+            assert!(error.to_string().starts_with("f:2: the line has invalid UTF-16"), "{error}");
+        }
     }
 
     #[test]
