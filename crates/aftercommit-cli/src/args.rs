@@ -37,7 +37,7 @@ pub(crate) use init::InitArgs;
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
 pub(crate) use publish::PublishArgs;
-pub(crate) use relay::{RelayArgs, RelayUrls};
+pub(crate) use relay::{RelayArgs, RelaySettings};
 pub(crate) use service::{LogFormat, ServiceArgs};
 pub(crate) use store::StoreArgs;
 

@@ -26,8 +26,7 @@ pub(crate) fn operator_name() -> String {
     })
 }
 
-/// Begins a change's entry. A database of an earlier release has no audit log, and a full one needs `prune` or `discard`, so
-/// the commands must still work on those.
+/// Begins a change's entry. A full database needs `prune` or `discard`, so the commands must work without the entry.
 pub(crate) async fn record(
     admin: &Admin,
     operation: &Operation<'_>,
@@ -50,11 +49,11 @@ pub(crate) async fn record(
 
 /// The `audit` command.
 pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CommandError> {
-    let (url, _) = args.connection.resolve()?;
+    let (url, config) = args.connection.resolve()?;
+    let store = args.store.with_config(config.as_ref());
     stoppable("closing the database", async |stop| {
         let database =
-            unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
-                .await?;
+            unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
         let read = async {
             let admin = database.admin()?;
             match args.change {

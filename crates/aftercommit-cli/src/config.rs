@@ -1,4 +1,4 @@
-//! The config file of `consume`, from which the other commands take their URLs.
+//! The config file of `consume`, from which the other commands take their URLs and schema.
 
 mod environment;
 #[cfg(test)]
@@ -9,8 +9,11 @@ mod mirror;
 #[cfg(feature = "config")]
 mod post_keys;
 mod posting;
+pub(crate) mod process;
 #[cfg(feature = "config")]
 mod read;
+#[cfg(feature = "config")]
+mod relay;
 #[cfg(feature = "config")]
 mod routes;
 #[cfg(feature = "config")]
@@ -20,6 +23,8 @@ mod table;
 #[cfg(test)]
 #[cfg(feature = "config")]
 mod tests;
+#[cfg(feature = "config")]
+mod values;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,6 +39,7 @@ use aftercommit_mirror::Mirror;
 use aftercommit_statements::{Location, Mapping};
 
 pub(crate) use self::posting::Posting;
+use crate::args::RelaySettings;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 
 /// The library's default on PostgreSQL.
@@ -41,10 +47,13 @@ const DEFAULT_LANES: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Config {
+    /// The path, as the user gave it.
+    pub(crate) file: String,
     /// The URLs are expanded only when they are needed, because `publish` may lack the database's secrets.
     broker: Option<(SecretUrl, Location)>,
     previous_broker: Option<(SecretUrl, Location)>,
     database: Option<(SecretUrl, Location)>,
+    pub(crate) schema: Option<Schema>,
     schema_registry: Option<(SecretUrl, Location)>,
     /// At least one. They share their consumer, retry delays and failure storage.
     pub(crate) subscriptions: Vec<Subscription>,
@@ -56,6 +65,8 @@ pub(crate) struct Config {
     /// Set if routes post their messages. The file then has neither statements nor mirrors.
     pub(crate) posting: Option<Posting>,
     pub(crate) has_relay: bool,
+    /// `None` if the file lacks the key.
+    relay: Option<RelayTable>,
     pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
     pub(crate) circuit_breaker: bool,
@@ -66,6 +77,22 @@ pub(crate) struct Config {
     pub(crate) max_mirror_batch: usize,
     pub(crate) declare: bool,
     pub(crate) migrate: bool,
+}
+
+/// Where the inbox and outbox tables are.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    pub(crate) name: String,
+    /// As the file has it, with its variables.
+    pub(crate) template: String,
+}
+
+#[derive(Debug)]
+struct RelayTable {
+    is_enabled: bool,
+    settings: RelaySettings,
+    /// The flags that each key stands for, by which files are compared.
+    flags: BTreeMap<String, Vec<String>>,
 }
 
 impl Config {
@@ -127,6 +154,11 @@ impl Config {
             url::DATABASE => self.database.as_ref(),
             _ => None,
         }
+    }
+
+    /// The relay's settings, if the file has a relay.
+    pub(crate) fn relay_settings(&self) -> Option<&RelaySettings> {
+        self.relay.as_ref().filter(|relay| relay.is_enabled).map(|relay| &relay.settings)
     }
 
     /// The first subscription, for what all have in common.

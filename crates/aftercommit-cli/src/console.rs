@@ -23,6 +23,7 @@ const DEFAULT_PORT: u16 = 8740;
 
 pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     let (url, config) = args.connection.resolve()?;
+    let store = args.store.with_config(config.as_ref());
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =
         Server::bind(args.listen.as_deref(), credentials::load(args.credentials.as_deref())?).await?;
@@ -30,12 +31,11 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     // Safe to abort at any point, because changes commit in batches.
     stoppable("finishing the current batch", async |stop| {
         let database =
-            unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
-                .await?;
+            unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
         let admin = retention.into_iter().fold(database.admin()?, Admin::retention);
         unless_stopped(stop, "the database", require_tables(&admin)).await?;
         let (name, subject) =
-            (database.name(), Arc::new(Subject::of_console(url, config, retention, &args.store)));
+            (database.name(), Arc::new(Subject::of_console(url, config, retention, &store)));
         let configure = |console: Console| {
             let console = args
                 .allow_host

@@ -1,248 +1,174 @@
 //! The `consume` command.
 
-mod broker_move;
+mod consumers;
 mod dry_run;
+mod file;
 mod order;
 #[cfg_attr(not(feature = "http"), path = "consume/no_post.rs")]
 mod post;
 mod progress;
-mod relay;
-mod start;
+mod serve;
 mod try_mirror;
 #[cfg(feature = "http")]
 mod try_post;
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::Path;
 
-use aftercommit::ConsumerError;
-use aftercommit::admin::status::{Monitor, Side};
-use aftercommit::core::{Fault, Signal};
 use aftercommit::inbox::InboxStore as _;
-use aftercommit::inbox::deployment::BrokerMove;
+use aftercommit::program::Program;
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_statements::{Effects, Mapping, StatementStore as _};
-use futures_util::future::join_all;
-use tokio_util::sync::CancellationToken;
 
-use self::post::Posts;
-use self::start::Started;
-use crate::args::ConsumeArgs;
-use crate::config::{Config, broker_url, missing_url, previous_broker_url, required_database_url};
+use self::file::ConsumerFile;
+pub(crate) use self::file::check;
+use self::serve::BrokerUrls;
+use crate::args::{ConsumeArgs, StoreArgs};
+use crate::config::process::{check_compatible, shared};
+use crate::config::{Config, broker_url, database_url, missing_url, previous_broker_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::interrupt::stoppable;
-use crate::service::Service;
-use crate::{exit, output};
+use crate::{exit, output, startup};
 
 const ON_INTERRUPT: &str = "finishing the messages in flight";
-const TABLES_ADVICE: &str = "fix the cause named above; `aftercommit migrate` creates the inbox tables";
-const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
-    let mut config = Config::load(&args.config, args.database.as_deref())?;
-    args.broker.iter().try_for_each(|url| config.adapt_to_broker(url))?;
-    let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
-    // Before it waits for a server.
-    let posts = config.posting.as_ref().map(Posts::new).transpose()?;
-    if posts.is_none() && args.sample.send {
-        return Err(CommandError::Usage("the config file has no `post`; omit --send".to_owned()));
+    let files = args.config.iter().map(|path| ConsumerFile::load(path, args));
+    let mut files = files.collect::<Result<Vec<_>, _>>()?;
+    if let Some(samples) = &args.samples {
+        return try_samples(args, &files, samples).await;
     }
-    let verifies_samples = args.sample.send && config.posting.as_ref().is_some_and(|it| it.verifies);
-    if let (Some(posts), Some(file), false) = (&posts, &args.samples, verifies_samples) {
-        return posts.try_samples(None, &config, &mapping, (file, &args.sample)).await;
-    }
-    let is_service = !args.check && args.samples.is_none();
-    let broker = match args.samples {
-        Some(_) => None,
-        None => {
-            Some(broker_url(args.broker.as_deref(), Some(&config))?.ok_or_else(|| missing_url("broker"))?)
-        }
-    };
-    let previous_broker = match args.samples {
-        Some(_) => None,
-        None => previous_broker_url(args.previous_broker.as_deref(), Some(&config))?,
-    };
-    let url = required_database_url(args.database.as_deref(), Some(&config))?;
-    let purpose = if is_service { Purpose::Service } else { Purpose::Check };
-    let store = args.store.for_statements(&config);
+    check_compatible(&configs(&files))?;
+    serve::accept_topic_prefix(&mut files)?;
+    let brokers = broker_urls(args, &configs(&files))?;
+    let target = Target::of(args, &configs(&files))?;
+    // As a `Service` does. A sidecar often starts before its servers.
+    let waits_by_default = !args.check && files.iter().any(|file| file.posts.is_some());
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
-        let service = Service::start(&args.service).await?;
-        // As a `Service` does. A sidecar often starts before its servers.
-        let always_waits = is_service && config.posting.is_some() && args.service.wait.is_none();
-        let service = if always_waits { service.with_wait(Duration::MAX) } else { service };
-        let open = async || Database::open_for(purpose, &url, &store, DatabaseLabel::ONLY).await;
-        let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
-        let broker = broker.as_deref().unwrap_or_default();
-        let job = Job {
-            args,
-            database: &database,
-            config: &config,
-            mapping: &mapping,
-            posts: posts.as_ref(),
-            broker,
-            previous_broker: previous_broker.as_deref(),
-            service: &service,
-            stop,
+        let program = startup::begin(&args.service, waits_by_default, stop).await?;
+        let purpose = if args.check { Purpose::Check } else { Purpose::Service };
+        let Some(database) = target.open(&program, purpose).await? else { return Ok(exit::OK) };
+        let result = if args.check {
+            print_checks(&database, &files).await
+        } else {
+            consume(&program, &database, &target.store, &brokers, files).await
         };
-        let done = job.run().await;
         database.close().await;
-        done
+        result.map(|()| exit::OK)
     })
     .await
 }
 
-/// The numbers of statements that a check has handled.
-#[derive(Default)]
-pub(crate) struct Checked {
-    prepared: usize,
-    /// They need the outbox that the first start creates.
-    skipped: usize,
+fn configs(files: &[ConsumerFile]) -> Vec<&Config> {
+    files.iter().map(|file| &file.config).collect()
 }
 
-/// Prepares the statements without running them, and checks the mirrored tables.
-pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checked, CommandError> {
-    let product = database.product();
-    let max_sessions = with_store!(database, |store| store.max_sessions());
-    let max_lanes = (max_sessions / config.subscriptions.len()).max(1);
-    let holds_connections = config.posting.is_none();
-    if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| holds_connections && *lanes > max_lanes)
+fn broker_urls(args: &ConsumeArgs, configs: &[&Config]) -> Result<BrokerUrls, CommandError> {
+    let current = |config: &Config| broker_url(args.broker.as_deref(), Some(config));
+    let previous = |config: &Config| previous_broker_url(args.previous_broker.as_deref(), Some(config));
+    Ok(BrokerUrls {
+        current: shared(configs, "broker", current)?.ok_or_else(|| missing_url("broker"))?,
+        previous: shared(configs, "previous_broker", previous)?,
+    })
+}
+
+/// The database of the process.
+struct Target {
+    url: String,
+    store: StoreArgs,
+}
+
+impl Target {
+    fn of(args: &ConsumeArgs, configs: &[&Config]) -> Result<Self, CommandError> {
+        let url = shared(configs, "database", |config| database_url(args.database.as_deref(), Some(config)))?;
+        let mut store = args.store.for_statements(configs);
+        store.schema = shared(configs, "schema", |config| Ok(args.store.with_config(Some(config)).schema))?;
+        Ok(Self { url: url.ok_or_else(|| missing_url("database"))?, store })
+    }
+
+    /// Returns `None` after a signal.
+    async fn open(&self, program: &Program, purpose: Purpose) -> Result<Option<Database>, CommandError> {
+        let open = async || Database::open_for(purpose, &self.url, &self.store, DatabaseLabel::ONLY).await;
+        startup::retry(program, open).await
+    }
+}
+
+async fn try_samples(args: &ConsumeArgs, files: &[ConsumerFile], samples: &Path) -> Result<u8, CommandError> {
+    let [file] = files else {
+        return Err(CommandError::Usage(
+            "--try runs the samples of one consumer; pass one --config".to_owned(),
+        ));
+    };
+    let ConsumerFile { config, mapping, posts, .. } = file;
+    let verifies = args.sample.send && config.posting.as_ref().is_some_and(|posting| posting.verifies);
+    match posts {
+        None if args.sample.send => {
+            return Err(CommandError::Usage("the config file has no `post`; omit --send".to_owned()));
+        }
+        Some(posts) if !verifies => {
+            return posts.try_samples(None, config, mapping, (samples, &args.sample)).await;
+        }
+        _ => {}
+    }
+    let target = Target::of(args, &[config])?;
+    stoppable(ON_INTERRUPT, async |stop| {
+        let program = startup::begin(&args.service, false, stop).await?;
+        let Some(database) = target.open(&program, Purpose::Check).await? else { return Ok(exit::OK) };
+        let result = file.try_samples(&database, samples, &args.sample).await;
+        database.close().await;
+        result
+    })
+    .await
+}
+
+async fn print_checks(database: &Database, files: &[ConsumerFile]) -> Result<(), CommandError> {
+    check_pool(database, files)?;
+    for file in files {
+        let checked = file.describe_check(database).await?;
+        output::out(format!("{} is valid: {checked}", file.config.file));
+    }
+    Ok(())
+}
+
+async fn consume(
+    program: &Program,
+    database: &Database,
+    store_args: &StoreArgs,
+    brokers: &BrokerUrls,
+    files: Vec<ConsumerFile>,
+) -> Result<(), CommandError> {
+    // Before the service starts, so that a wrong statement or database leaves nothing behind.
+    check_pool(database, &files)?;
+    for file in &files {
+        let check = async || check(database, &file.config).await.map_err(|error| file.name_in(error));
+        if startup::retry(program, check).await?.is_none() {
+            return Ok(());
+        }
+    }
+    if database.product() == "mysql"
+        && let Some(call) = store_args.cause_of_xa()
     {
-        let cause = if product == "sqlite" { "" } else { " with the pool size in the database's URL" };
-        return Err(at.error(format!("the maximum on {product} is {max_lanes}{cause}")));
+        output::err(format!(
+            "using XA transactions, because the procedure called at {} could commit; if it cannot, pass \
+             --mysql-transactions plain",
+            call.at
+        ));
     }
-    for mirror in config.mirrors.values() {
-        database.for_mirrors().check(mirror).await?;
-    }
-    let mut checked = Checked::default();
-    for route in &config.mapping.routes {
-        for statement in &route.statements {
-            let is_unmigrated = async || {
-                let tables = with_store!(database, |store| store.check().await);
-                tables.is_err_and(|error| error.fault() == Fault::Schema)
-            };
-            if config.migrate && statement.uses_outbox() && is_unmigrated().await {
-                checked.skipped += 1;
-            } else {
-                with_store!(database, |store| store.check_statement(route, statement)).await?;
-                checked.prepared += 1;
-            }
-        }
-    }
-    Ok(checked)
+    with_store!(database, |store| serve::run(program, store, store_args, brokers, files).await)
 }
 
-struct Job<'a> {
-    args: &'a ConsumeArgs,
-    database: &'a Database,
-    config: &'a Config,
-    mapping: &'a Arc<Mapping>,
-    posts: Option<&'a Posts<'a>>,
-    broker: &'a str,
-    previous_broker: Option<&'a str>,
-    service: &'a Service,
-    stop: &'a CancellationToken,
-}
-
-impl Job<'_> {
-    async fn run(&self) -> Result<u8, CommandError> {
-        let Self { args, database, config, mapping, service, stop, .. } = *self;
-        match (self.posts, &args.samples) {
-            (Some(posts), Some(file)) => {
-                return posts.try_samples(Some(database), config, mapping, (file, &args.sample)).await;
-            }
-            (Some(posts), None) if args.check => {
-                output::out(format!("{} is valid: {}", args.config.display(), posts.connect().await));
-                return Ok(exit::OK);
-            }
-            _ => {}
-        }
-        if let Some(file) = &args.samples {
-            let source = args.sample.topic.as_ref().unwrap_or(&config.first().source);
-            return match config.mirrors.get(source) {
-                Some(mirror) => try_mirror::run(database, config, mirror, (file, &args.sample)).await,
-                None if mapping.routes.is_empty() => Err(CommandError::Usage(format!(
-                    "the config file has no source {source}; correct --topic"
-                ))),
-                None => dry_run::run(database, config, mapping, (file, &args.sample)).await,
-            };
-        }
-        if args.check {
-            let Checked { prepared: count, skipped } = check(database, config).await?;
-            let plural = if count == 1 { "" } else { "s" };
-            let more = (skipped > 0)
-                .then(|| format!(", and skipped {skipped} for the outbox, which the first start creates"));
-            let prepared = config
-                .routed()
-                .next()
-                .map(|_| format!("prepared {count} statement{plural}{}", more.unwrap_or_default()));
-            let mirrors = config.mirrors.values().map(|mirror| format!("can mirror {}", mirror.table));
-            let checked = Vec::from_iter(prepared.into_iter().chain(mirrors)).join("; ");
-            output::out(format!("{} is valid: {checked}", args.config.display()));
-            return Ok(exit::OK);
-        }
-        let effects = Arc::new(Effects::new(&config.first().consumer));
-        let Some((broker, broker_move)) = service.retry(stop, async || self.connect().await).await? else {
-            return Ok(exit::OK);
-        };
-        if let Some(change) = &broker_move
-            && !self.leave_previous_broker(change, &effects).await?
-        {
-            return Ok(exit::OK);
-        }
-        let previous = broker_move.as_ref().map(BrokerMove::previous);
-        let Some(started) =
-            service.retry(stop, async || self.start(&broker, previous, &effects).await).await?
-        else {
-            return Ok(exit::OK);
-        };
-        let Started { consumers: running, mirrors, relay } = started;
-        let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
-        if let Some(call) =
-            args.store.for_statements(config).cause_of_xa().filter(|_| database.product() == "mysql")
-        {
-            output::err(format!(
-                "using XA transactions, because the procedure called at {} could commit; if it cannot, pass --mysql-transactions plain",
-                call.at
-            ));
-        }
-        config.posting.iter().for_each(|posting| output::err(posting.describe()));
-        output::err(order::describe(config, running.delivery_order()));
-        output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
-        service.watch_consumer(running.health());
-        let sides = std::iter::once(Side::Inbox).chain(relay.as_ref().map(|_| Side::Outbox));
-        service.watch_status(with_store!(database, |store| Monitor::new(store, sides)));
-        for mirror in &mirrors {
-            service.watch_signal(mirror.signal().clone());
-            running.health().report_signal(mirror.source(), mirror.signal());
-        }
-        let (counts, health, stopped) = (running.counts(), running.health(), stop.child_token());
-        let until = async {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = progress::report(&counts, &effects) => {}
-                () = service.probe(Signal::up("database"), || database.probe()) => {}
-            }
-        };
-        let consumed = CancellationToken::new();
-        let consume = async {
-            let _guards = [stopped.drop_guard_ref(), consumed.drop_guard_ref()];
-            running.until(until).await
-        };
-        let mirroring = join_all(mirrors.iter().map(|it| it.run(&health, &stopped)));
-        let (done, _, published) = tokio::join!(consume, mirroring, self.run_relay(relay, &consumed));
-        output::err(format!("stopped: {}", progress::summary(&counts, &effects)));
-        done.map_err(failed).and(published).map(|()| exit::OK)
+/// Refuses a URL whose pool is so small that one file's slow statements would keep another's lanes waiting.
+/// On SQLite, the lanes of all files take turns anyway.
+fn check_pool(database: &Database, files: &[ConsumerFile]) -> Result<(), CommandError> {
+    let available = with_store!(database, |store| store.max_sessions());
+    let lanes: usize = files.iter().map(|file| file.config.total_lanes()).sum();
+    if files.len() == 1 || database.product() == "sqlite" || lanes <= available {
+        return Ok(());
     }
-}
-
-fn failed(error: ConsumerError) -> CommandError {
-    match error {
-        ConsumerError::Config(error) => error.into(),
-        ConsumerError::Store(ref store) if !store.is_retryable() => {
-            CommandError::new(error, Some(TABLES_ADVICE))
-        }
-        ConsumerError::Topology(_) => CommandError::new(error, Some(TOPOLOGY_ADVICE)),
-        _ => CommandError::new(error, None),
-    }
+    let names: Vec<_> = files.iter().map(|file| file.config.file.as_str()).collect();
+    Err(CommandError::Usage(format!(
+        "{} have {lanes} lanes together, but the pool has connections for {available}; remove \
+         connection_limit from the database's URL, raise it to {}, or lower `lanes`",
+        names.join(" and "),
+        lanes + 2
+    )))
 }

@@ -25,10 +25,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CommandError> {
     let target = command.target();
     let (url, config) = target.connection.resolve()?;
+    let store = target.store.with_config(config.as_ref());
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
     stoppable("closing the database", async |stop| {
-        let database =
-            unless_stopped(stop, "the database", Database::open(&url, &target.store, LABEL)).await?;
+        let database = unless_stopped(stop, "the database", Database::open(&url, &store, LABEL)).await?;
         let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database, stop)).await;
         database.close().await;
         done.unwrap_or(Err(CommandError::Interrupted))
@@ -107,9 +107,7 @@ async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -
         ));
     }
     if paused + pending == 0 {
-        output::err(
-            "no running instance is listed; one of an earlier release, or without access to inbox_pauses, does not pause",
-        );
+        output::err("no running instance is listed; one without Consumer::operator_control does not pause");
     }
     if args.wait.is_some() && pending > 0 {
         output::err(

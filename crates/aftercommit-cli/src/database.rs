@@ -142,11 +142,6 @@ impl Database {
         with_store!(self, |store| store.product())
     }
 
-    /// Borrows a connection, and returns it.
-    pub(crate) async fn probe(&self) -> Result<(), StoreError> {
-        with_store!(self, |store| store.open().await.map(drop))
-    }
-
     pub(crate) async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         with_store!(self, |store| store.is_empty_for(consumer).await)
     }

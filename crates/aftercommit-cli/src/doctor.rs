@@ -47,6 +47,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
             Some(config) => (config.subscriptions.clone(), config.retention),
             None => (args.subscriptions(&recorded)?, args.retention),
         };
+        let store = args.store.with_config(config.as_ref());
         let subject = Subject {
             is_named: config.is_some() || args.consumer.is_some(),
             broker,
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
                 .map(|it| it.retention)
                 .filter(|_| retention.is_none())
                 .collect(),
-            store: args.store.clone(),
+            store,
             may_be_operator: false,
         };
         Ok(subject.check(Some(stop)).await?.print(args.json))

@@ -38,6 +38,7 @@ pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CommandError> {
     let template = |setting| Some(existing.as_ref()?.url_template(setting)?.0.clone());
     args.broker = args.broker.or_else(|| template(url::BROKER));
     args.connection.database = args.connection.database.or_else(|| template(url::DATABASE));
+    args.schema = existing.as_ref().and_then(|config| Some(config.schema.as_ref()?.template.clone()));
     let args = &args;
     let database = Database::open(&url, &StoreArgs::default(), DatabaseLabel::ONLY).await?;
     let format = Format::of(&samples);

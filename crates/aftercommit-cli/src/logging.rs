@@ -23,6 +23,9 @@ const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,a
 /// The log is the only way that the warnings of `relay` and `consume` reach the operator.
 const SERVICE_FILTER: &str = "aftercommit=warn";
 
+/// An operator waits for the line that ends a move to another broker, so it is logged whatever the filter is.
+const MOVE_FILTER: &str = "aftercommit_inbox::deployment::broker_move=info";
+
 /// The warning about an index that a migration has left to the operator.
 const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
 
@@ -38,11 +41,12 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CommandError> 
         _ => "",
     };
     let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
-    let parse = |filter: &str| EnvFilter::try_new(format!("{filter},{STATUS}=info")).ok();
+    let parse = |filter: &str| EnvFilter::try_new(format!("{filter},{STATUS}=info,{MOVE_FILTER}")).ok();
     let given = value.map(|value| value.to_str().and_then(parse));
     let is_invalid = matches!(given, Some(None));
-    let filter =
-        given.flatten().unwrap_or_else(|| EnvFilter::new(format!("{STATUS}=info,{DEFAULT_FILTER},{more}")));
+    let filter = given
+        .flatten()
+        .unwrap_or_else(|| EnvFilter::new(format!("{STATUS}=info,{MOVE_FILTER},{DEFAULT_FILTER},{more}")));
     let filter = filter.and(filter_fn(has_no_credentials).with_max_level_hint(LevelFilter::TRACE));
     let log = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(|| EventWriter);
     let log = match command.service().map(|service| service.log_format).unwrap_or_default() {

@@ -38,8 +38,8 @@ mod publish;
 mod reconcile;
 mod relay;
 mod samples;
-mod service;
 mod shell;
+mod startup;
 mod status;
 mod table;
 mod telemetry;
@@ -112,11 +112,11 @@ async fn run(command: Command) -> ExitCode {
         Command::Doctor(args) => doctor::run(&args).await,
         Command::Relay(args) => relay::run(&args).await,
         Command::Dlq(args) => dlq::run(args.command).await,
-        Command::Outbox(args) => outbox::run(&args.command).await,
+        Command::Outbox(args) => outbox::run(args.command).await,
         Command::Inbox(args) => match args.command {
             InboxCommand::Records(command) => inbox::run(command).await,
             #[cfg(feature = "_database")]
-            InboxCommand::Reconcile(args) => reconcile::run(&args).await,
+            InboxCommand::Reconcile(args) => reconcile::run(args).await,
             #[cfg(not(feature = "_database"))]
             InboxCommand::Reconcile(_) => Err(CommandError::NotCompiled(database::FEATURES.into())),
         },

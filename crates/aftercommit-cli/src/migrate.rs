@@ -35,7 +35,8 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CommandError> {
         return if has_broker_tables { Ok(exit::OK) } else { Err(missing_url("database")) };
     };
     let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
-    let opened = Database::connect(Purpose::Migrate, &url, &args.store).await?;
+    let store = args.store.with_config(config.as_ref());
+    let opened = Database::connect(Purpose::Migrate, &url, &store).await?;
     let database = opened.map_err(|error| failed(error, "the database", advice))?;
     let done = migrate(&database, args.store.table_prefix.as_deref().unwrap_or_default(), advice).await;
     database.close().await;

@@ -27,6 +27,7 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
     let config = Config::load(&args.config, args.database.as_deref())?;
     let mirrors = selected(&config, args)?;
     let copy_url = required_database_url(args.database.as_deref(), Some(&config))?;
+    let store = args.store.with_config(Some(&config));
     let original_url = ORIGINAL.required(args.original.as_deref(), check_database_url)?;
     if DatabaseKind::of(&original_url)? == DatabaseKind::Sqlite {
         return Err(CommandError::Usage(
@@ -37,7 +38,7 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
     stoppable("stopping", async |stop| {
         let open = async {
             let original = Database::open(&original_url, &StoreArgs::default(), ORIGINAL_LABEL).await?;
-            Ok((original, Database::open(&copy_url, &args.store, DatabaseLabel::ONLY).await?))
+            Ok((original, Database::open(&copy_url, &store, DatabaseLabel::ONLY).await?))
         };
         let (original, copy) = unless_stopped(stop, "the databases", open).await?;
         let databases = Databases {

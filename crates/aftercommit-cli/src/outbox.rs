@@ -20,11 +20,13 @@ const ON_INTERRUPT: &str = "finishing the current batch";
 const NOT_FOUND: &str = "event not found";
 const LABEL: DatabaseLabel = DatabaseLabel { name: "the outbox's database", advice: TABLES_ADVICE };
 
-pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CommandError> {
+pub(crate) async fn run(mut command: OutboxCommand) -> Result<u8, CommandError> {
+    let filter = command.filter()?;
+    let url = command.events_mut().resolve()?;
+    let command = &command;
     // Safe to abort at any point, because each event changes atomically.
     stoppable(ON_INTERRUPT, async |stop| {
-        let (filter, events) = (command.filter()?, command.events());
-        let (url, _) = events.connection.resolve()?;
+        let events = command.events();
         let opened = Database::open(&url, &events.store, LABEL);
         let database = unless_stopped(stop, opened).await?;
         let admin = &database.admin()?;

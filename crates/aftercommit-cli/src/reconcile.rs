@@ -19,17 +19,17 @@ use keys::KeyQuery;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(args: &ReconcileArgs) -> Result<u8, CommandError> {
+pub(crate) async fn run(mut args: ReconcileArgs) -> Result<u8, CommandError> {
+    let urls = args.resolve()?;
     // Safe to abort at any point, because it only reads.
     stoppable("stopping", async |stop: &CancellationToken| {
-        let done = stop.run_until_cancelled(reconcile(args)).await;
+        let done = stop.run_until_cancelled(reconcile(&args, urls)).await;
         done.unwrap_or(Err(CommandError::Interrupted))
     })
     .await
 }
 
-async fn reconcile(args: &ReconcileArgs) -> Result<u8, CommandError> {
-    let [first, second] = args.databases()?;
+async fn reconcile(args: &ReconcileArgs, [first, second]: [String; 2]) -> Result<u8, CommandError> {
     let mut findings = Findings::new(args.limit);
     let mut left = KeyQuery::open(&first, "--keys", &args.keys).await?;
     let mut right = KeyQuery::open(&second, "--with-keys", &args.with_keys).await?;

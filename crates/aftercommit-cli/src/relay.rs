@@ -1,21 +1,23 @@
 //! The `relay` command.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::Broker;
-use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit::core::{Signal, inert, is_terminal_control};
-use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
+use aftercommit::inbox::{InboxStore, RetentionStore};
+use aftercommit::outbox::{HasOutbox, OutboxStore, Relay};
+use aftercommit::program::Program;
+use aftercommit::{Broker, ServiceError};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
-use crate::args::{RelayArgs, RelayUrls, StoreArgs};
+use crate::args::{RelayArgs, RelaySettings, StoreArgs};
+use crate::config::{Config, broker_url, missing_url, previous_broker_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::interrupt::stoppable;
-use crate::service::Service;
-use crate::{exit, output, shell};
+use crate::{exit, output, shell, startup};
 
 const ON_INTERRUPT: &str = "finishing the events in flight";
 /// The store's error names the fix in terms of the library's API; this adds the CLI's equivalent.
@@ -23,88 +25,87 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
-    let urls = args.urls()?;
+    let config = args.connection.load()?;
+    let config = config.as_ref();
+    let broker_url = broker_url(args.broker.as_deref(), config)?.ok_or_else(|| missing_url("broker"))?;
+    let database_url = required_database_url(args.connection.database.as_deref(), config)?;
+    let previous_url = previous_broker_url(args.previous_broker.as_deref(), config)?;
+    let mut settings: Vec<_> = config.and_then(Config::relay_settings).into_iter().collect();
+    settings.push(&args.settings);
+    let lanes = settings.iter().rev().find_map(|settings| settings.lanes);
+    let store_args = args.store.with_config(config).for_relay(lanes);
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
-        let service = Service::start(&args.service).await?;
-        let awaits_move = urls.previous_broker.is_some() && args.service.wait.is_none();
-        let service = if awaits_move { service.with_wait(Duration::MAX) } else { service };
-        let started = service.retry(stop, async || start(args, &urls).await).await?;
-        let Some((running, broker, database)) = started else { return Ok(exit::OK) };
-        output::err("publishing events; press Ctrl-C to stop");
-        service.watch_relay(running.health());
-        service.watch_status(with_store!(&database, |store| Monitor::new(store, [Side::Outbox])));
-        let (signals, probed) = (running.signals().to_vec(), Signal::up("broker"));
-        running.report_signal(&probed);
-        let until = async {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = report_health_changes(&signals, args.consumers.assumes_failures_at_broker()) => {}
-                () = service.probe(probed, || broker.publisher()) => {}
-            }
+        let program = startup::begin(&args.service, previous_url.is_some(), stop).await?;
+        let open = async || {
+            let previous_broker = connect_previous(previous_url.as_deref()).await?;
+            let database =
+                Database::open_for(Purpose::Service, &database_url, &store_args, DatabaseLabel::ONLY).await?;
+            Ok((database, previous_broker))
         };
-        let done = running.until(until).await;
+        let Some((database, previous_broker)) = startup::retry(&program, open).await? else {
+            return Ok(exit::OK);
+        };
+        let job =
+            Job { broker_url: &broker_url, previous_broker, settings: &settings, store_args: &store_args };
+        let result: Result<(), CommandError> = with_store!(&database, |store| job.run(&program, store).await);
         database.close().await;
-        done.map(|()| exit::OK).map_err(failed)
+        result.map(|()| exit::OK)
     })
     .await
 }
 
-async fn start(
-    args: &RelayArgs,
-    urls: &RelayUrls,
-) -> Result<(Running, Arc<dyn Broker>, Database), CommandError> {
-    let broker = aftercommit::connect(&urls.broker)
-        .await
-        .map_err(CommandError::context("failed to connect to the broker"))?;
-    let previous = connect_previous(urls.previous_broker.as_deref()).await?;
-    let store = args.store.for_relay(args.tuning.lanes);
-    let database = Database::open_for(Purpose::Service, &urls.database, &store, DatabaseLabel::ONLY).await?;
-    let running: Result<Running, CommandError> =
-        with_store!(&database, |store| start_on(args, store.outbox(), &broker, previous).await);
-    match running {
-        Ok(running) => Ok((running, broker, database)),
-        Err(error) => {
-            database.close().await;
-            Err(error)
+async fn connect_previous(url: Option<&str>) -> Result<Option<Arc<dyn Broker>>, CommandError> {
+    let Some(url) = url else { return Ok(None) };
+    let broker = aftercommit::connect(url).await.map_err(ServiceError::ConnectPrevious);
+    broker.map(Some).map_err(startup::failed)
+}
+
+struct Job<'a> {
+    broker_url: &'a str,
+    /// The relay gets it rather than the service, so that it is not ready while it waits, and `--wait` limits that wait.
+    previous_broker: Option<Arc<dyn Broker>>,
+    /// The later ones take precedence.
+    settings: &'a [&'a RelaySettings],
+    store_args: &'a StoreArgs,
+}
+
+impl Job<'_> {
+    async fn run<S: InboxStore + RetentionStore + HasOutbox + Clone>(
+        self,
+        program: &Program,
+        store: &S,
+    ) -> Result<(), CommandError> {
+        let mut relay = report_failures(Relay::new(store.outbox()), self.store_args);
+        for settings in self.settings {
+            relay = settings.apply(relay)?;
         }
+        if let Some(broker) = self.previous_broker {
+            relay = relay.previous_broker(broker);
+        }
+        let service = program.service(store.clone(), self.broker_url).migrate(false).relay_with(|_| relay);
+        let beside = async {
+            if program.handle().started().await {
+                output::err("publishing events; press Ctrl-C to stop");
+                report_pauses(program, self.settings).await;
+            }
+            Ok::<(), Infallible>(())
+        };
+        service.run_with(beside).await.map_err(startup::failed)
     }
 }
 
-async fn start_on<S: OutboxStore>(
-    args: &RelayArgs,
-    outbox: S,
-    broker: &Arc<dyn Broker>,
-    previous: Option<Arc<dyn Broker>>,
-) -> Result<Running, CommandError> {
-    let relay = previous.into_iter().fold(Relay::new(outbox), Relay::previous_broker);
-    start_relay(args.configure(relay)?, &args.store, broker).await
-}
-
-pub(crate) async fn connect_previous(url: Option<&str>) -> Result<Option<Arc<dyn Broker>>, CommandError> {
-    let Some(url) = url else { return Ok(None) };
-    aftercommit::connect(url)
-        .await
-        .map(Some)
-        .map_err(CommandError::context("failed to connect to the previous broker"))
-}
-
-/// Starts a relay that reports its failed events.
-pub(crate) async fn start_relay<S: OutboxStore>(
-    relay: Relay<S>,
-    store: &StoreArgs,
-    broker: &Arc<dyn Broker>,
-) -> Result<Running, CommandError> {
+/// Makes a relay print each failed event, with the command that retries it.
+pub(crate) fn report_failures<S: OutboxStore>(relay: Relay<S>, store: &StoreArgs) -> Relay<S> {
     let store = store.clone();
-    let relay = relay.on_failed(move |event| {
+    relay.on_failed(move |event| {
         output::warn(format!(
             "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
             readable(&event.error, MAX_ERROR),
             retry_advice(&event.event_id, &store)
         ));
-    });
-    relay.start(Arc::clone(broker)).await.map_err(failed)
+    })
 }
 
 /// Suggests a command for a failed event. The id is untrusted and the operator pastes the command into a shell.
@@ -117,8 +118,19 @@ fn retry_advice(id: &str, store: &StoreArgs) -> String {
     format!("{retry} retries it once the cause is fixed")
 }
 
+/// Prints when the relay of a started service pauses and resumes, until the shutdown begins.
+pub(crate) async fn report_pauses(program: &Program, settings: &[&RelaySettings]) {
+    let stopping = program.handle().stopping();
+    let Some(signals) = program.relay_signals() else { return stopping.await };
+    let suggests_database = settings.iter().any(|settings| settings.consumers.assumes_failures_at_broker());
+    tokio::select! {
+        () = stopping => {}
+        () = report_health_changes(&signals, suggests_database) => {}
+    }
+}
+
 /// Prints when a component becomes unhealthy and when it recovers. Never returns.
-pub(crate) async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
+async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
@@ -140,16 +152,6 @@ pub(crate) async fn report_health_changes(signals: &[Signal], suggests_database:
             *known = reason;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-}
-
-pub(crate) fn failed(error: RelayError) -> CommandError {
-    match error {
-        RelayError::Config(error) => error.into(),
-        RelayError::Store(ref store) if !store.is_retryable() => {
-            CommandError::new(error, Some(TABLES_ADVICE))
-        }
-        _ => CommandError::new(error, None),
     }
 }
 

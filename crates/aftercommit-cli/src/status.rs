@@ -20,9 +20,10 @@ use crate::{audit, exit, output};
 
 pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
     let target = args.target();
-    let (url, _) = target.connection.resolve()?;
+    let (url, config) = target.connection.resolve()?;
+    let store = target.store.with_config(config.as_ref());
     stoppable("closing the database", async |stop| {
-        let open = Database::open(&url, &target.store, DatabaseLabel::ONLY);
+        let open = Database::open(&url, &store, DatabaseLabel::ONLY);
         let database = unless_stopped(stop, "the database", open).await?;
         let admin = database.admin()?;
         let done = match &args.command {

@@ -22,7 +22,7 @@ use crate::translate::Translator;
 use crate::{Event, Mirror, MirrorStore};
 
 /// A store that can hold a copy or an original.
-#[async_trait(?Send)]
+#[async_trait]
 pub trait MirrorDatabase: InboxStore + Sized {
     /// Erases its type.
     fn for_mirrors(&self) -> Database;
@@ -47,7 +47,7 @@ pub trait MirrorDatabase: InboxStore + Sized {
 
 /// Retries a mirror's deferred changes and expires its records.
 #[async_trait(?Send)]
-pub trait Background {
+pub trait Background: Send {
     /// The mirrored source.
     fn source(&self) -> &str;
 
@@ -65,7 +65,7 @@ pub trait Background {
 /// Not a blanket implementation, so that the mirror is compiled in this crate, with its optimisation level.
 macro_rules! mirror_database {
     ($store:ty) => {
-        #[async_trait(?Send)]
+        #[async_trait]
         impl MirrorDatabase for $store {
             fn for_mirrors(&self) -> Database {
                 Database(Arc::new(self.clone()))

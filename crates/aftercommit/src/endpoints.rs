@@ -27,7 +27,7 @@
 //! # Ok(()) }
 //! ```
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_admin::status::{Monitor, Status};
@@ -41,6 +41,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use futures_util::future::join_all;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpListener;
 
 use crate::ServiceHandle;
@@ -71,7 +72,6 @@ struct Watched {
     relays: Vec<aftercommit_outbox::Health>,
     signals: Vec<Signal>,
     monitors: Vec<Monitor>,
-    is_moving: bool,
 }
 
 /// The error of [`Endpoints::install`].
@@ -114,7 +114,7 @@ impl Endpoints {
     /// Installs the recorder only once, because a process can have several services, as its tests do.
     pub(crate) fn of_service(service: ServiceHandle) -> Result<Self, InstallError> {
         static RECORDER: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
-        let mut recorder = RECORDER.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorder = RECORDER.lock();
         let endpoints = recorder.clone().map(Self::with_metrics).map_or_else(Self::install, Ok)?;
         *recorder = Some(endpoints.metrics.clone());
         endpoints.watch_service(service);
@@ -139,12 +139,6 @@ impl Endpoints {
     /// Adds a condition of the application to the readiness check.
     pub fn watch_signal(&self, signal: Signal) {
         self.watched().signals.push(signal);
-    }
-
-    /// Makes the process count as started during a [move](aftercommit_inbox::deployment::BrokerMove) to another broker, which needs a
-    /// rolling deploy to replace the other instances. A watched service does that itself.
-    pub fn set_moving(&self, is_moving: bool) {
-        self.watched().is_moving = is_moving;
     }
 
     /// Adds a database's findings to `/metrics`, which the shipped alert rules need. A watched service adds its own.
@@ -182,7 +176,8 @@ impl Endpoints {
     }
 
     async fn scrape(&self) -> impl IntoResponse + use<> {
-        let (monitors, mut status) = (self.watched().monitors(), Status::default());
+        let monitors = self.watched().monitors();
+        let mut status = Status::default();
         let each = join_all(monitors.iter().map(Monitor::status)).await;
         status.findings.extend(each.into_iter().flat_map(|it| it.findings));
         // Without a monitor, a count of zero would claim that nothing is wrong.
@@ -193,7 +188,7 @@ impl Endpoints {
     }
 
     fn watched(&self) -> MutexGuard<'_, Watched> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watched.lock()
     }
 }
 
@@ -204,7 +199,7 @@ impl Watched {
 
     fn not_ready(&self, of_service: fn(&ServiceHandle) -> Vec<String>) -> Vec<String> {
         let is_starting = self.services.is_empty() && self.consumers.is_empty() && self.relays.is_empty();
-        let starting = (is_starting && !self.is_moving).then(|| "process: starting".to_owned());
+        let starting = is_starting.then(|| "process: starting".to_owned());
         let consumers =
             self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(|it| it.to_string());
         let relays = self.relays.iter().flat_map(aftercommit_outbox::Health::not_ready);

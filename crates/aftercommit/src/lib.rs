@@ -202,5 +202,5 @@ pub use aftercommit_inbox::{
 pub use aftercommit_outbox::Event;
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};
 #[doc(hidden)]
-pub use service::verifiable_route;
+pub use service::program;
 pub use service::{Service, ServiceError, ServiceHandle};

@@ -1,9 +1,11 @@
 //! [`Service`] runs a process's consumers, relay and endpoints with the settings recommended for production.
 
-mod broker_move;
 mod defaults;
 mod error;
 mod handle;
+mod probe;
+pub mod program;
+mod retry;
 mod run;
 mod start;
 
@@ -11,14 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Broker, Secret, Subscription};
+use aftercommit_inbox::deployment::Queues;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 use aftercommit_inbox::store::IntoInbox;
 use aftercommit_inbox::{Consumer, Handler, InboxStore, RetentionStore, shutdown_signal};
 use aftercommit_outbox::{HasOutbox, Relay, RelayError};
 
-pub use self::defaults::verifiable_route;
 pub use self::error::ServiceError;
 pub use self::handle::ServiceHandle;
+use self::program::ConsumerFactory;
+use self::retry::Retry;
 #[cfg(feature = "endpoints")]
 use crate::endpoints::{Endpoints, InstallError};
 
@@ -52,16 +56,34 @@ pub(crate) struct Parts<S: InboxStore> {
     pub(crate) store: S,
     pub(crate) broker: BrokerSource,
     pub(crate) previous_broker: Option<Secret>,
-    pub(crate) consumers: Vec<(Subscription, Consumer<S>)>,
+    pub(crate) consumers: Vec<Member<S>>,
     pub(crate) relay: Option<StartRelay>,
     handle: ServiceHandle,
+    retry: Retry,
+    /// Whether it tests the server that it does not use while it is idle.
+    has_probes: bool,
+    concurrent_starts: usize,
     migrates: bool,
     declares: bool,
+    /// Who creates the queues if the service declares them.
+    declared_queues: Queues,
     prunes: bool,
     /// For how long an event can be published again.
     republishing: Duration,
     stores_failures: bool,
     topic_prefix: String,
+}
+
+/// One consumer of a service.
+pub(crate) struct Member<S: InboxStore> {
+    /// They have the same consumer name.
+    pub(crate) subscriptions: Vec<Subscription>,
+    pub(crate) definition: Definition<S>,
+}
+
+pub(crate) enum Definition<S: InboxStore> {
+    Built(Box<Consumer<S>>),
+    Factory(Arc<dyn ConsumerFactory<S>>),
 }
 
 pub(crate) enum BrokerSource {
@@ -100,8 +122,12 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
                 consumers: Vec::new(),
                 relay: None,
                 handle: ServiceHandle::new(),
+                retry: Retry::FOR_EVER,
+                has_probes: false,
+                concurrent_starts: 1,
                 migrates: true,
                 declares: true,
+                declared_queues: Queues::DeclaredNext,
                 prunes: true,
                 republishing: REPUBLISHING_TIME,
                 stores_failures: true,
@@ -124,7 +150,8 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
     pub fn consumer_with(mut self, subscription: Subscription, build: impl FnOnce(S) -> Consumer<S>) -> Self {
         let consumer = build(self.parts.store.clone()).warn_of_mixed_types();
         let consumer = if consumer.has_circuit_breaker() { consumer } else { consumer.circuit_breaker() };
-        self.parts.consumers.push((subscription, consumer));
+        let definition = Definition::Built(Box::new(consumer));
+        self.parts.consumers.push(Member { subscriptions: vec![subscription], definition });
         self
     }
 
@@ -145,11 +172,17 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
         let relay = configure(Relay::new(self.parts.store.outbox()));
         self.parts.republishing = relay.published_retention().unwrap_or(Duration::MAX).max(REPUBLISHING_TIME);
         self.parts.relay = Some(Box::new(move |brokers, required, prefix| {
-            let relay = if prefix.is_empty() { relay.clone() } else { relay.clone().topic_prefix(prefix) };
-            let relay = brokers.previous.iter().cloned().fold(relay, Relay::previous_broker);
-            Box::pin(
-                required.into_iter().fold(relay, Relay::require_route).start(Arc::clone(&brokers.current)),
-            )
+            let mut relay = relay.clone();
+            if !prefix.is_empty() {
+                relay = relay.topic_prefix(prefix);
+            }
+            if let Some(previous) = &brokers.previous {
+                relay = relay.previous_broker(Arc::clone(previous));
+            }
+            for route in required {
+                relay = relay.require_route(route);
+            }
+            Box::pin(relay.start(Arc::clone(&brokers.current)))
         }));
         self
     }
@@ -238,8 +271,9 @@ impl<S: InboxStore + RetentionStore + Clone> Service<S> {
 
 impl<S: InboxStore> std::fmt::Debug for Service<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let subscriptions: Vec<_> = self.parts.consumers.iter().flat_map(|it| &it.subscriptions).collect();
         f.debug_struct("Service")
-            .field("consumers", &self.parts.consumers)
+            .field("subscriptions", &subscriptions)
             .field("has_relay", &self.parts.relay.is_some())
             .finish_non_exhaustive()
     }

@@ -40,7 +40,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::broker::{Queue, TestBroker};
 pub use self::deliverable::Deliverable;
 pub use self::error::TestError;
-use crate::service::BrokerSource;
+use crate::service::{BrokerSource, Definition, Member};
 use crate::{Service, ServiceError, ServiceHandle};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,16 +82,21 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
             service.failures_in_database(true).topic_prefix("").shutdown_on(std::future::pending());
         #[cfg(feature = "endpoints")]
         service.address.take();
-        let (handle, parts, reports) =
-            (service.handle(), &mut service.parts, watch::Sender::<Vec<_>>::default());
+        let handle = service.handle();
+        let parts = &mut service.parts;
+        let reports = watch::Sender::<Vec<_>>::default();
         let mut broker = TestBroker::default();
-        for (subscription, consumer) in &mut parts.consumers {
-            let (queue, reports) = (broker.add(subscription), reports.clone());
+        for Member { subscriptions, definition } in &mut parts.consumers {
+            let ([subscription], Definition::Built(consumer)) = (subscriptions.as_slice(), definition) else {
+                continue;
+            };
+            let queue = broker.add(subscription);
+            let reports = reports.clone();
             let observer = move |message: &Message, outcome| {
                 let (queue, position) = (Arc::clone(&queue), message.origin.position.clone());
                 reports.send_modify(|all| all.push(Report { queue, position, outcome }));
             };
-            test_mode::enable(consumer, Arc::new(observer));
+            test_mode::enable(&mut **consumer, Arc::new(observer));
         }
         parts.broker = BrokerSource::Connected(Arc::new(broker.clone()));
         parts.previous_broker = None;

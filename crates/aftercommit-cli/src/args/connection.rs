@@ -20,9 +20,18 @@ pub(crate) struct DatabaseArgs {
     pub(crate) store: StoreArgs,
 }
 
+impl DatabaseArgs {
+    /// Returns the database's URL, and takes the schema from the config file.
+    pub(crate) fn resolve(&mut self) -> Result<String, CommandError> {
+        let (url, config) = self.connection.resolve()?;
+        self.store = self.store.with_config(config.as_ref());
+        Ok(url)
+    }
+}
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectionArgs {
-    /// A config file of `consume`, which supplies the URLs. An option overrides the file, and the file overrides the environment
+    /// A config file of `consume`, which supplies the URLs and the schema. An option overrides the file, and the file overrides the environment
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]

@@ -12,6 +12,7 @@ const EXAMPLES: &str = r#"Examples:
   aftercommit consume --config stock.toml --check
   aftercommit consume --config stock.toml --try orders.jsonl --type order.created
   aftercommit consume --config stock.toml --listen 127.0.0.1:9464 --log-format json --wait 2m
+  aftercommit consume --config stock.toml --config billing.toml
 
 A config file, which `aftercommit init` can write:
 consumer = "inventory"
@@ -36,10 +37,10 @@ epoch_days, rfc3339, time_millis, time_micros or connect_decimal. It comes from 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConsumeArgs {
-    /// The TOML file that describes the consumer
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: PathBuf,
-    /// Read the file, prepare every statement in the database, connect to every endpoint, and exit. Changes nothing
+    /// The TOML file that describes a consumer. Repeat it to run several, which share the database, the broker and the relay
+    #[arg(long, value_name = "FILE", required = true)]
+    pub(crate) config: Vec<PathBuf>,
+    /// Read the files, prepare every statement in the database, connect to every endpoint, and exit. Changes nothing
     #[arg(long)]
     pub(crate) check: bool,
     /// Run the JSON messages of this file in a transaction that is rolled back, print their values and affected rows, and exit.

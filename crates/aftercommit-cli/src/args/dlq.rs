@@ -191,7 +191,7 @@ pub(crate) struct LettersArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(crate) wait: Duration,
     /// At a broker: maximum number of skipped dead letters to hold before the scan stops
-    #[arg(long, alias = "look-at", value_name = "N", default_value_t = u16::MAX)]
+    #[arg(long, value_name = "N", default_value_t = u16::MAX)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) max_skipped: u16,
     /// Print one JSON object, also on failure

@@ -117,6 +117,7 @@ impl RecordsCommand {
             Self::Forget(args) => &mut args.records,
         };
         let (url, config) = records.connection.resolve()?;
+        records.store = records.store.with_config(config.as_ref());
         records.consumer = records.consumer.take().or(config.map(|config| config.first().consumer.clone()));
         Ok(url)
     }
@@ -244,8 +245,10 @@ pub(crate) struct ReconcileArgs {
 }
 
 impl ReconcileArgs {
-    pub(crate) fn databases(&self) -> Result<[String; 2], CommandError> {
-        let (first, _) = self.connection.resolve()?;
+    /// Returns the two URLs, and takes the first database's schema from the config file.
+    pub(crate) fn resolve(&mut self) -> Result<[String; 2], CommandError> {
+        let (first, config) = self.connection.resolve()?;
+        self.store = self.store.with_config(config.as_ref());
         let second = url::WITH.required(self.with.as_deref(), check_database_url)?;
         Ok([first, second])
     }

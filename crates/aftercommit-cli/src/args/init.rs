@@ -16,7 +16,7 @@ Check the result with `aftercommit consume --config FILE --try SAMPLE`. A URL th
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[command(mut_arg("config", |arg| arg.help("An existing config file whose URLs are used and copied; --output names the new one")))]
+#[command(mut_arg("config", |arg| arg.help("An existing config file whose URLs and schema are copied; --output names the new one")))]
 pub(crate) struct InitArgs {
     /// A file with a message's JSON body, or with one on each line
     #[arg(long, value_name = "FILE")]
@@ -41,4 +41,7 @@ pub(crate) struct InitArgs {
     /// The file to create (default: standard output)
     #[arg(long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
+    /// That of the existing config file, with its variables.
+    #[arg(skip)]
+    pub(crate) schema: Option<String>,
 }

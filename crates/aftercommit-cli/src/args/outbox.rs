@@ -83,6 +83,17 @@ impl OutboxCommand {
         }
     }
 
+    pub(crate) const fn events_mut(&mut self) -> &mut DatabaseArgs {
+        match self {
+            Self::List(args) => &mut args.events,
+            Self::Show(args) => &mut args.events,
+            Self::Retry(args) => &mut args.action.events,
+            Self::Discard(args) => &mut args.action.events,
+            Self::Cancel(args) => &mut args.events,
+            Self::Stats(args) => &mut args.events,
+        }
+    }
+
     /// The filter. Fails if a change has neither a filter nor `--all`.
     pub(crate) fn filter(&self) -> Result<OutboxFilter, CommandError> {
         match self {

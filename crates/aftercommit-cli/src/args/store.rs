@@ -23,11 +23,18 @@ const MIN_POOL_SIZE: u32 = 10;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The connections that consumers and a relay need beside those of their lanes.
+const CONSUMER_SPARE: usize = 2;
+const RELAY_SPARE: usize = 4;
+
+/// The library's default.
+const DEFAULT_RELAY_LANES: usize = 2;
+
 const HEADING: &str = "Database options";
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct StoreArgs {
-    /// PostgreSQL schema or MySQL database of the inbox and outbox tables (default: the URL's `schema`, else from the `search_path`; on MySQL, the URL's database)
+    /// PostgreSQL schema or MySQL database of the inbox and outbox tables (default: the config file's `schema`, else the URL's, else from the `search_path`; on MySQL, the URL's database)
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     pub(crate) schema: Option<String>,
     /// Prefix of the tables' names
@@ -99,15 +106,24 @@ macro_rules! server_options {
 }
 
 impl StoreArgs {
-    /// The options of a store that runs a config file's statements.
-    pub(crate) fn for_statements(&self, config: &Config) -> Self {
-        let statements = config.mapping.routes.iter().flat_map(|route| route.statements.clone()).collect();
-        // The consumer needs two connections beside its lanes, and the relay four beside its two.
-        let for_relay = if config.has_relay { 6 } else { 0 };
+    /// Adds a config file's `schema`, unless the flag is given. A command that takes `--config` opens its store with the result.
+    pub(crate) fn with_config(&self, config: Option<&Config>) -> Self {
         Self {
-            connections: Some(config.total_lanes() + 2 + for_relay),
+            schema: self.schema.clone().or_else(|| Some(config?.schema.as_ref()?.name.clone())),
+            ..self.clone()
+        }
+    }
+
+    /// The options of a store that runs these config files' statements, with a connection for each of their lanes.
+    pub(crate) fn for_statements(&self, configs: &[&Config]) -> Self {
+        let routes = configs.iter().flat_map(|config| &config.mapping.routes);
+        let lanes: usize = configs.iter().map(|config| config.total_lanes()).sum();
+        let relay = configs.iter().find_map(|config| config.relay_settings());
+        let for_relay = relay.map_or(0, |relay| relay.lanes.unwrap_or(DEFAULT_RELAY_LANES) + RELAY_SPARE);
+        Self {
+            connections: Some(lanes + CONSUMER_SPARE + for_relay),
             runs_statements: true,
-            statements,
+            statements: routes.flat_map(|route| route.statements.clone()).collect(),
             ..self.clone()
         }
     }
@@ -122,9 +138,9 @@ impl StoreArgs {
         self.statements.iter().find(|statement| statement.is_call())
     }
 
-    /// The options of a relay's store. The relay needs four connections beside its lanes.
+    /// The options of a relay's store.
     pub(crate) fn for_relay(&self, lanes: Option<usize>) -> Self {
-        Self { connections: lanes.map(|lanes| lanes + 4), ..self.clone() }
+        Self { connections: lanes.map(|lanes| lanes + RELAY_SPARE), ..self.clone() }
     }
 
     fn allows_unsafe_commit(&self, purpose: Purpose) -> bool {
@@ -155,7 +171,9 @@ impl StoreArgs {
     #[cfg(feature = "sqlite")]
     pub(crate) fn sqlite(&self, purpose: Purpose) -> Result<SqliteInboxOptions, CommandError> {
         if self.schema.is_some() {
-            return Err(CommandError::Usage("SQLite has no schemas; omit --schema".to_owned()));
+            return Err(CommandError::Usage(
+                "SQLite has no schemas; omit --schema, and `schema` in a config file".to_owned(),
+            ));
         }
         let for_servers = [
             ("--no-named-statements", self.no_named_statements),

@@ -59,12 +59,13 @@ fn not_empty(text: &str) -> Result<String, String> {
 }
 
 /// Refuses the keys that only statements use, in a file whose sources are all mirrored.
-pub(super) fn refuse_unused(keys: [Option<&Entry<'_>>; 6]) -> Result<(), CommandError> {
+pub(super) fn refuse_unused(keys: &[Option<Entry<'_>>]) -> Result<(), CommandError> {
     let is_default =
         |entry: &Entry<'_>| entry.name == "id" && matches!(entry.text(), Ok("position" | "native"));
-    let unused = Vec::from_iter(keys.into_iter().flatten().filter(|entry| !is_default(entry)));
+    let unused: Vec<_> = keys.iter().flatten().filter(|entry| !is_default(entry)).collect();
     let Some(first) = unused.first() else { return Ok(()) };
-    let names = Vec::from_iter(unused.iter().map(|entry| format!("`{}`", entry.name))).join(", ");
+    let names: Vec<_> = unused.iter().map(|entry| format!("`{}`", entry.name)).collect();
+    let names = names.join(", ");
     Err(first.at.error(format!("a mirror does not use it, and every source is mirrored; remove {names}")))
 }
 

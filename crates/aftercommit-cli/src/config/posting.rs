@@ -14,7 +14,7 @@ pub(super) const DEFAULT_LANES: usize = 16;
 /// needed, because `publish` may lack them.
 pub(super) type Template = (SecretUrl, Location);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "http"), expect(dead_code))]
 pub(crate) struct Posting {
     pub(crate) verifies: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Posting {
     pub(super) targets: Vec<Option<Target>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "http"), expect(dead_code))]
 pub(super) struct Target {
     pub(super) url: Template,

@@ -1,26 +1,23 @@
-//! The keys of the config file.
+//! Reads the top-level keys of the config file, and refuses those that contradict each other.
 
-use std::fmt::Display;
 use std::time::Duration;
 
-use aftercommit::core::{ConfigError, ConsumerName, FailureStorage};
-use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
-use aftercommit_diagnostics::DatabaseKind;
+use aftercommit::core::{ConsumerName, FailureStorage};
+use aftercommit::{IdSource, RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_mapping::source::{NOTATION, Part, Source};
+use aftercommit_mapping::source::Part;
 use aftercommit_mapping::{Decoder, Id};
-use aftercommit_statements::Mapping;
-use aftercommit_statements::{Location, Syntax};
+use aftercommit_statements::{Location, Mapping, Route};
 
-use super::environment::{expand_name, expand_url};
 use super::mirror::{MIRROR_KEYS, refuse_unused};
-use super::post_keys::posting;
-use super::posting::DEFAULT_LANES;
+use super::post_keys::{ENDPOINT_KEYS, posting};
+use super::posting::{DEFAULT_LANES, Template};
+use super::relay::relay;
+use super::routes::routes;
 use super::sources::sources;
 use super::table::{Entry, File, flag};
+use super::values::{id_of, name_with, rate, retention_age, retry_policy, schema, source_except, syntax};
 use super::{Config, default_prefetch, parse_storage};
-use crate::args::parse_duration;
-use crate::args::url::DATABASE;
 
 const MAX_LANES: i32 = 64;
 /// A lane that posts holds no connection.
@@ -35,13 +32,14 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 35] = [
+pub(super) const FILE_KEYS: [&str; 36] = [
     "consumer",
     "broker",
     "previous_broker",
     "source",
     "bindings",
     "database",
+    "schema",
     "id",
     "type",
     "tombstone",
@@ -73,293 +71,259 @@ pub(super) const FILE_KEYS: [&str; 35] = [
     "on",
 ];
 
+/// The keys that only routes use.
+const ROUTE_KEYS: [&str; 6] = ["on", "id", "type", "tombstone", "key", "ordered_keyless"];
+
 pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
     let file = File { name, text };
     let document = file.parse()?;
-    let root = file.root(&document);
-    let (
-        [
-            consumer,
-            broker,
-            previous_broker,
-            source,
-            bindings,
-            database,
-            id,
-            event_type,
-            tombstone,
-            key,
-            ordered_keyless,
-            schema_registry,
-            max_decompressed_size,
-            failures,
-            retry,
-            blocking_keys,
-            blocking_dead_letters,
-            retention,
-            circuit_breaker,
-            rate_limit,
-            lanes,
-            max_batch,
-            declare,
-            migrate,
-            renamed_from,
-            confirm_new_consumer,
-            start_at_new_messages,
-            ordered,
-            relay,
-            verify,
-            lease,
-            timeout,
-            secret,
-            headers,
-            on,
-        ],
-        mirror,
-    ) = root.keys_with(FILE_KEYS, MIRROR_KEYS)?;
-    let consumer = consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?;
-    let consumer = name_with(&consumer, ConsumerName::new)?;
-    let source = source.ok_or_else(|| root.missing("source", "\"orders\""))?;
-    let (sources, mirrors) = sources(&source, bindings.as_ref(), &mirror, &consumer)?;
-    let has_statements = sources.len() > mirrors.len();
-    let mut subscription =
-        sources.first().cloned().ok_or_else(|| source.at.error("expected at least one queue or topic"))?;
-    if let Some(entry) = &renamed_from {
-        subscription = name_with(entry, |original| subscription.renamed_from(original))?;
+    let root = Root::new(file.root(&document))?;
+    let consumer = name_with(&root.required("consumer", "\"inventory\"")?, ConsumerName::new)?;
+    let source = root.required("source", "\"orders\"")?;
+    let mirror_keys = MIRROR_KEYS.map(|key| root.get(key));
+    let (sources, mirrors) = sources(&source, root.get("bindings").as_ref(), &mirror_keys, &consumer)?;
+    let first = sources.first().ok_or_else(|| source.at.error("expected at least one queue or topic"))?;
+    let has_routes = sources.len() > mirrors.len();
+    if !has_routes {
+        refuse_unused(&ROUTE_KEYS.map(|key| root.get(key)))?;
     }
-    subscription.is_confirmed_new = flag(confirm_new_consumer, false)?;
-    if let Some(entry) =
-        start_at_new_messages.as_ref().filter(|it| !mirrors.is_empty() && matches!(it.boolean(), Ok(true)))
-    {
-        return Err(entry.at.error("a mirror needs its source's history, or its copy lacks rows; remove it"));
-    }
-    subscription.starts_at_new_messages = flag(start_at_new_messages, false)?;
-    subscription.retry = retry.as_ref().map(retry_policy).transpose()?.unwrap_or_default();
-    if !has_statements {
-        refuse_unused([&on, &id, &event_type, &tombstone, &key, &ordered_keyless].map(Option::as_ref))?;
-        if let Some(entry) =
-            blocking_keys.iter().chain(&blocking_dead_letters).find(|it| matches!(it.boolean(), Ok(false)))
-        {
-            return Err(entry.at.error("a mirror's later events always wait for a failed one; remove it"));
-        }
-        subscription.failures = FailureStorage::Database;
-    }
-    let tables = on.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
-    let routes = super::routes::routes(&tables, syntax(database_option, database.as_ref()))?;
-    let posting = posting(&tables, &[timeout, secret, headers], verify, lease)?;
-    let is_ordered = flag(ordered, false)?;
-    if posting.is_some() || is_ordered {
-        subscription.failures = FailureStorage::Database;
-    }
-    let failures_at = failures.as_ref().map(|entry| entry.at.clone());
-    if let Some(entry) = &failures {
-        subscription.failures = entry.parse(parse_storage)?;
-        let is_verified = posting.as_ref().is_some_and(|posting| posting.verifies);
-        if subscription.has_failures_at_broker() && (is_ordered || is_verified) {
-            let cause = if is_ordered { "`ordered`" } else { "verified delivery" };
-            return Err(entry.at.error(format!("{cause} needs failures in the database; remove it")));
-        }
-    }
-    if posting.is_some() && !mirrors.is_empty() {
-        return Err(source
-            .at
-            .error("a file with `post` cannot have a mirror; give that its own file and consumer"));
-    }
-    if let Some(entry) = max_batch.as_ref().filter(|_| posting.is_some()) {
-        return Err(entry
-            .at
-            .error("`post` sends each message separately; remove it, and set `lanes` for concurrency"));
-    }
-    let implied = [&blocking_keys, &blocking_dead_letters, &ordered_keyless];
-    if let Some(entry) =
-        implied.into_iter().flatten().find(|it| is_ordered && matches!(it.boolean(), Ok(false)))
-    {
-        return Err(entry.at.error("it contradicts ordered = true; remove one of the two"));
-    }
-    if !mirrors.is_empty() && subscription.has_failures_at_broker() {
-        return Err(failures
-            .unwrap_or(source)
-            .at
-            .error("a file with a mirror needs failures = \"database\"; set that"));
-    }
-    subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
-    if is_ordered {
-        subscription = subscription.ordered();
-    }
-    let max_lanes = if posting.is_some() { MAX_POSTING_LANES } else { MAX_LANES };
-    let lanes = lanes.map(|lanes| lanes.count(max_lanes).map(|count| (count, lanes.at))).transpose()?;
-    let max_batch = max_batch.map(|batch| batch.count(MAX_BATCH)).transpose()?;
-    let (max_batch, max_mirror_batch) = (max_batch.unwrap_or(1), max_batch.unwrap_or(DEFAULT_MIRROR_BATCH));
-    let rate_limit = rate_limit.as_ref().map(rate).transpose()?;
-    // With a rate limit, the library chooses a smaller one.
-    let prefetch = |max_batch| {
-        let lanes = lanes.as_ref().map(|(count, _)| *count);
-        let prefetch = match posting {
-            Some(_) => u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * PREFETCH_PER_POSTING_LANE).ok(),
-            None => Some(default_prefetch(lanes, max_batch)),
-        };
-        prefetch.filter(|_| rate_limit.is_none())
+    let tables = root.read("on", Entry::entries)?.unwrap_or_default();
+    let routes = routes(&tables, syntax(database_option, root.get("database").as_ref()))?;
+    let endpoint_keys = ENDPOINT_KEYS.map(|key| root.get(key));
+    let posting = posting(&tables, &endpoint_keys, root.get("verify"), root.get("lease"))?;
+    let mode = Mode {
+        has_routes,
+        has_mirrors: !mirrors.is_empty(),
+        posts: posting.is_some(),
+        verifies: posting.as_ref().is_some_and(|posting| posting.verifies),
+        is_ordered: root.flag("ordered", false)?,
     };
-    subscription.prefetch = prefetch(max_batch);
-    if routes.is_empty() && has_statements {
-        return Err(root.at.error(
-            "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type; for change events, set mirror = \"TABLE\"",
-        ));
-    }
-    let mapping = Mapping {
-        id: id.as_ref().map(id_of).transpose()?.unwrap_or(Id::Library(IdSource::Native)),
-        event_type: event_type.map(|entry| source_except(&entry, &[Part::Id, Part::Type], "")).transpose()?,
-        tombstone: tombstone.as_ref().map(|entry| entry.text().map(str::to_owned)).transpose()?,
-        key: key
-            .iter()
-            .flat_map(Entry::items)
-            .map(|item| source_except(&item, &[], ", \"id\", \"type\""))
-            .collect::<Result<_, _>>()?,
-        routes,
-        decoder: Decoder::new(
-            max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
-        ),
-        used: std::sync::OnceLock::new(),
-    };
-    if let Some(entry) = tombstone {
-        mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
-    }
-    let migrate = flag(migrate, true)?;
-    subscription.migrates_broker = migrate;
-    let with_common = |own: Subscription| {
-        let mut all = subscription.clone();
-        (all.source, all.bindings) = (own.source, own.bindings);
-        if mirrors.contains_key(&all.source) {
-            all.prefetch = prefetch(max_mirror_batch);
-            all = all.ordered();
-        }
-        all
-    };
+    refuse_contradictions(&root, &source, mode)?;
+    let common = common_subscription(&root, &source, first.clone(), mode)?;
+    let limits = Limits::read(&root, mode)?;
+    let mapping = mapping(&root, routes, mode)?;
+    let subscriptions = sources.into_iter().map(|own| {
+        let is_mirrored = mirrors.contains_key(&own.source);
+        let mut subscription = if is_mirrored { common.clone().ordered() } else { common.clone() };
+        subscription.source = own.source;
+        subscription.bindings = own.bindings;
+        subscription.prefetch = limits.prefetch(mode, is_mirrored);
+        subscription
+    });
+    // Without a key, more lanes could only be meant for the messages that have none.
+    let orders_keyless = limits.lanes.is_none() || mode.is_ordered || !mapping.key.is_empty();
+    let relay = root.read("relay", relay)?;
     Ok(Config {
-        broker: broker.map(url).transpose()?,
-        previous_broker: previous_broker.map(url).transpose()?,
-        failures_at,
-        database: database.map(url).transpose()?,
-        schema_registry: schema_registry.map(url).transpose()?,
-        retention: retention.map(|age| retention_age(&age, &subscription)).transpose()?,
-        subscriptions: sources.into_iter().map(with_common).collect(),
-        // Without a key, more lanes could only be meant for the messages that have none.
-        ordered_keyless: flag(ordered_keyless, lanes.is_none() || is_ordered || !mapping.key.is_empty())?,
+        file: name.to_owned(),
+        broker: root.read("broker", url)?,
+        previous_broker: root.read("previous_broker", url)?,
+        database: root.read("database", url)?,
+        schema: root.read("schema", schema)?,
+        schema_registry: root.read("schema_registry", url)?,
+        subscriptions: subscriptions.collect(),
+        failures_at: root.get("failures").map(|entry| entry.at),
         mirrors,
         mapping,
-        lanes,
-        max_batch,
-        max_mirror_batch,
-        circuit_breaker: flag(circuit_breaker, posting.is_some())?,
         posting,
-        has_relay: flag(relay, false)?,
-        rate_limit,
-        declare: flag(declare, true)?,
-        migrate,
+        has_relay: relay.as_ref().is_some_and(|relay| relay.is_enabled),
+        relay,
+        ordered_keyless: root.flag("ordered_keyless", orders_keyless)?,
+        retention: root.read("retention", |entry| retention_age(entry, &common))?,
+        circuit_breaker: root.flag("circuit_breaker", mode.posts)?,
+        rate_limit: limits.rate_limit,
+        lanes: limits.lanes,
+        max_batch: limits.max_batch,
+        max_mirror_batch: limits.max_mirror_batch,
+        declare: root.flag("declare", true)?,
+        migrate: common.migrates_broker,
     })
 }
 
-/// The syntax of the database that the option, else the file, else the environment names. Only a command that needs the URL
-/// reports what is wrong with it.
-fn syntax(option: Option<&str>, in_file: Option<&Entry<'_>>) -> Option<Syntax> {
-    let url = match (option, in_file) {
-        (None, Some(entry)) => {
-            let template = entry.text().ok()?;
-            expand_url(template).unwrap_or_else(|_| template.to_owned())
-        }
-        _ => DATABASE.given(option).ok()??.url,
-    };
-    Some(if DatabaseKind::of(&url).ok()? == DatabaseKind::MySql { Syntax::MySql } else { Syntax::Standard })
+/// The top-level table, whose keys are all known.
+struct Root<'a> {
+    table: Entry<'a>,
+    entries: Vec<Entry<'a>>,
 }
 
-/// Parses a name after replacing its environment variables.
-pub(super) fn name_with<T, E: Display>(
-    entry: &Entry<'_>,
-    parse: impl FnOnce(String) -> Result<T, E>,
-) -> Result<T, CommandError> {
-    parse(entry.parse(expand_name)?).map_err(|error| entry.at.error(error))
-}
+impl<'a> Root<'a> {
+    fn new(table: Entry<'a>) -> Result<Self, CommandError> {
+        table.keys_with(FILE_KEYS, MIRROR_KEYS)?;
+        Ok(Self { entries: table.entries()?, table })
+    }
 
-fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, Location), CommandError> {
-    Ok((entry.text()?.to_owned().into(), entry.at))
-}
+    fn get(&self, key: &str) -> Option<Entry<'a>> {
+        self.entries.iter().find(|entry| entry.name == key).cloned()
+    }
 
-fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CommandError> {
-    let delays: Result<Vec<_>, _> = entry.items().iter().map(|delay| delay.parse(parse_duration)).collect();
-    RetryPolicy::new(delays?).map_err(|error| entry.at.error(error))
-}
+    fn required(&self, key: &str, example: &str) -> Result<Entry<'a>, CommandError> {
+        self.get(key).ok_or_else(|| self.table.missing(key, example))
+    }
 
-/// A number per second, or a text such as `600/m` or `5/10s`.
-fn rate(entry: &Entry<'_>) -> Result<(u32, Duration), CommandError> {
-    const EXPECTED: &str = "expected a whole number of messages per second, or a rate such as \"600/m\" or \"5/10s\", \
-        from one per minute to a million per second";
-    let parse = |text: &str| {
-        let (messages, per) = text.split_once('/').unwrap_or((text, "s"));
-        let per = parse_duration(per.trim()).or_else(|_| parse_duration(&format!("1{}", per.trim())));
-        messages.trim().parse().ok().zip(per.ok())
-    };
-    let per_second = || Some((entry.count(i32::MAX).ok()?.try_into().ok()?, Duration::from_secs(1)));
-    let intervals = Duration::from_micros(1)..=Duration::from_mins(1);
-    let rate = entry.text().ok().map_or_else(per_second, parse);
-    rate.filter(|(messages, per)| {
-        per.checked_div(*messages).is_some_and(|interval| intervals.contains(&interval))
-    })
-    .ok_or_else(|| entry.at.error(EXPECTED))
-}
+    fn read<T>(
+        &self,
+        key: &str,
+        parse: impl FnOnce(&Entry<'a>) -> Result<T, CommandError>,
+    ) -> Result<Option<T>, CommandError> {
+        self.get(key).as_ref().map(parse).transpose()
+    }
 
-fn with_blocking(
-    subscription: &Subscription,
-    keys: Option<Entry<'_>>,
-    dead_letters: Option<Entry<'_>>,
-) -> Result<RetryPolicy, CommandError> {
-    let (retry, keys) = (subscription.retry.clone(), keys.map(|entry| entry.boolean()).transpose()?);
-    match dead_letters {
-        Some(entry) if entry.boolean()? => {
-            if subscription.has_failures_at_broker() {
-                return Err(entry.at.error(
-                    "only a dead letter in the database can block its key; set failures = \"database\"",
-                ));
+    fn flag(&self, key: &str, default: bool) -> Result<bool, CommandError> {
+        flag(self.get(key), default)
+    }
+
+    /// Fails at the first of these keys that the file sets to `value`.
+    fn refuse(&self, keys: &[&str], value: bool, reason: &str) -> Result<(), CommandError> {
+        for entry in keys.iter().filter_map(|key| self.get(key)) {
+            if entry.boolean()? == value {
+                return Err(entry.at.error(reason));
             }
-            if keys == Some(false) {
-                return Err(entry.at.error("it contradicts blocking_keys = false; remove one of the two"));
-            }
-            Ok(retry.blocking_dead_letters())
         }
-        _ if keys == Some(false) => Ok(retry),
-        _ => Ok(retry.blocking_keys()),
+        Ok(())
     }
 }
 
-fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Duration, CommandError> {
-    let age = entry.parse(parse_duration)?;
-    // Checked as the consumer will, here for the line number. The consumer logs the warnings.
-    let check = || Retention::new(age).apply_to(&mut subscription.clone());
-    let checked: Result<(), ConfigError> =
-        tracing::subscriber::with_default(tracing::subscriber::NoSubscriber::new(), check);
-    checked.map(|()| age).map_err(|error| entry.at.error(error))
+/// What the file does with its messages, which decides its defaults.
+#[derive(Clone, Copy)]
+struct Mode {
+    /// Whether a source is not mirrored.
+    has_routes: bool,
+    has_mirrors: bool,
+    posts: bool,
+    verifies: bool,
+    is_ordered: bool,
 }
 
-/// A source for `id`, `type` or `key`, which is neither the whole body nor one of `refused`. `more` lists further choices.
-fn source_except(entry: &Entry<'_>, refused: &[Part], more: &str) -> Result<Source, CommandError> {
-    let is_allowed = |source: &Source| !source.is_whole(&Part::Body) && !refused.contains(&source.part);
-    entry.parse(|text| match Source::parse(text) {
-        Err(error) if text.starts_with('/') || text.contains(":/") => Err(error),
-        parsed => parsed.ok().filter(is_allowed).ok_or_else(|| format!("expected {NOTATION}{more}")),
-    })
+fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Result<(), CommandError> {
+    if mode.has_mirrors {
+        let reason = "a mirror needs its source's history, or its copy lacks rows; remove it";
+        root.refuse(&["start_at_new_messages"], true, reason)?;
+    }
+    if !mode.has_routes {
+        let reason = "a mirror's later events always wait for a failed one; remove it";
+        root.refuse(&["blocking_keys", "blocking_dead_letters"], false, reason)?;
+    }
+    if mode.is_ordered {
+        let implied = ["blocking_keys", "blocking_dead_letters", "ordered_keyless"];
+        root.refuse(&implied, false, "it contradicts ordered = true; remove one of the two")?;
+    }
+    if mode.posts && mode.has_mirrors {
+        let reason = "a file with `post` cannot have a mirror; give that its own file and consumer";
+        return Err(source.at.error(reason));
+    }
+    if mode.posts
+        && let Some(entry) = root.get("max_batch")
+    {
+        let reason = "`post` sends each message separately; remove it, and set `lanes` for concurrency";
+        return Err(entry.at.error(reason));
+    }
+    Ok(())
 }
 
-fn id_of(entry: &Entry<'_>) -> Result<Id, CommandError> {
-    let expected = |at: &Entry<'_>| {
-        at.at.error(format!(
-            "expected \"native\", \"cloudevents\", \"position\", or one or a list of: {NOTATION}, \"type\""
-        ))
+/// Adds the settings that all sources share to one source's subscription.
+fn common_subscription(
+    root: &Root<'_>,
+    source: &Entry<'_>,
+    mut subscription: Subscription,
+    mode: Mode,
+) -> Result<Subscription, CommandError> {
+    if let Some(entry) = root.get("renamed_from") {
+        subscription = name_with(&entry, |original| subscription.renamed_from(original))?;
+    }
+    subscription.is_confirmed_new = root.flag("confirm_new_consumer", false)?;
+    subscription.starts_at_new_messages = root.flag("start_at_new_messages", false)?;
+    subscription.migrates_broker = root.flag("migrate", true)?;
+    subscription.failures = failure_storage(root, source, mode)?;
+    subscription.retry = retry(root, subscription.failures)?;
+    Ok(if mode.is_ordered { subscription.ordered() } else { subscription })
+}
+
+fn failure_storage(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Result<FailureStorage, CommandError> {
+    let defaults_to_database = !mode.has_routes || mode.posts || mode.is_ordered;
+    let default = if defaults_to_database { FailureStorage::Database } else { FailureStorage::Broker };
+    let storage = root.read("failures", |entry| entry.parse(parse_storage))?.unwrap_or(default);
+    let conflict = match mode {
+        _ if storage == FailureStorage::Database => return Ok(storage),
+        Mode { is_ordered: true, .. } => "`ordered` needs failures in the database; remove it",
+        Mode { verifies: true, .. } => "verified delivery needs failures in the database; remove it",
+        Mode { has_mirrors: true, .. } => "a file with a mirror needs failures = \"database\"; set that",
+        _ => return Ok(storage),
     };
-    let part = |item: &Entry<'_>| source_except(item, &[Part::Id], "").map_err(|_| expected(item));
-    Ok(match entry.text().ok() {
-        Some("native") => Id::Library(IdSource::Native),
-        Some("cloudevents") => Id::Library(IdSource::CloudEvents),
-        Some("position") => Id::Library(IdSource::Position),
-        _ if entry.items().is_empty() => return Err(expected(entry)),
-        _ => Id::Parts(entry.items().iter().map(part).collect::<Result<_, _>>()?),
-    })
+    Err(root.get("failures").as_ref().unwrap_or(source).at.error(conflict))
+}
+
+fn retry(root: &Root<'_>, failures: FailureStorage) -> Result<RetryPolicy, CommandError> {
+    let policy = root.read("retry", retry_policy)?.unwrap_or_default();
+    if failures == FailureStorage::Broker {
+        let reason = "only a dead letter in the database can block its key; set failures = \"database\"";
+        root.refuse(&["blocking_dead_letters"], true, reason)?;
+    }
+    if !root.flag("blocking_keys", true)? {
+        let reason = "it contradicts blocking_keys = false; remove one of the two";
+        root.refuse(&["blocking_dead_letters"], true, reason)?;
+        return Ok(policy);
+    }
+    let dead_letters_block = root.flag("blocking_dead_letters", false)?;
+    Ok(if dead_letters_block { policy.blocking_dead_letters() } else { policy.blocking_keys() })
+}
+
+struct Limits {
+    lanes: Option<(usize, Location)>,
+    max_batch: usize,
+    max_mirror_batch: usize,
+    rate_limit: Option<(u32, Duration)>,
+}
+
+impl Limits {
+    fn read(root: &Root<'_>, mode: Mode) -> Result<Self, CommandError> {
+        let max_lanes = if mode.posts { MAX_POSTING_LANES } else { MAX_LANES };
+        let lanes = root.read("lanes", |entry| Ok((entry.count(max_lanes)?, entry.at.clone())))?;
+        let max_batch = root.read("max_batch", |entry| entry.count(MAX_BATCH))?;
+        Ok(Self {
+            lanes,
+            max_batch: max_batch.unwrap_or(1),
+            max_mirror_batch: max_batch.unwrap_or(DEFAULT_MIRROR_BATCH),
+            rate_limit: root.read("rate_limit", rate)?,
+        })
+    }
+
+    fn prefetch(&self, mode: Mode, is_mirrored: bool) -> Option<u16> {
+        // With a rate limit, the library chooses a smaller one.
+        if self.rate_limit.is_some() {
+            return None;
+        }
+        let lanes = self.lanes.as_ref().map(|(count, _)| *count);
+        if mode.posts {
+            return u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * PREFETCH_PER_POSTING_LANE).ok();
+        }
+        Some(default_prefetch(lanes, if is_mirrored { self.max_mirror_batch } else { self.max_batch }))
+    }
+}
+
+fn mapping(root: &Root<'_>, routes: Vec<Route>, mode: Mode) -> Result<Mapping, CommandError> {
+    if routes.is_empty() && mode.has_routes {
+        return Err(root.table.at.error(
+            "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type; for \
+             change events, set mirror = \"TABLE\"",
+        ));
+    }
+    let key_parts = root.get("key").map(|entry| entry.items()).unwrap_or_default();
+    let key = key_parts.iter().map(|part| source_except(part, &[], ", \"id\", \"type\""));
+    let max_size = root.read("max_decompressed_size", |entry| entry.count(i32::MAX))?;
+    let mapping = Mapping {
+        id: root.read("id", id_of)?.unwrap_or(Id::Library(IdSource::Native)),
+        event_type: root.read("type", |entry| source_except(entry, &[Part::Id, Part::Type], ""))?,
+        tombstone: root.read("tombstone", |entry| entry.text().map(str::to_owned))?,
+        key: key.collect::<Result<_, _>>()?,
+        routes,
+        decoder: Decoder::new(max_size.unwrap_or(DEFAULT_MAX_DECOMPRESSED_SIZE)),
+        used: std::sync::OnceLock::new(),
+    };
+    if let Some(entry) = root.get("tombstone") {
+        mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
+    }
+    Ok(mapping)
+}
+
+fn url(entry: &Entry<'_>) -> Result<Template, CommandError> {
+    Ok((entry.text()?.to_owned().into(), entry.at.clone()))
 }

@@ -9,8 +9,8 @@ use aftercommit_mirror::Mirror;
 
 use super::mirror::{Keys, MIRROR_KEYS, mirror};
 use super::parse_binding;
-use super::read::name_with;
 use super::table::Entry;
+use super::values::name_with;
 
 /// Each source is a name or a table. `common` and `common_mirror` are from the top of the file, for a single source.
 pub(super) fn sources(
@@ -19,8 +19,9 @@ pub(super) fn sources(
     common_mirror: &Keys<'_>,
     consumer: &ConsumerName,
 ) -> Result<(Vec<Subscription>, BTreeMap<String, Mirror>), CommandError> {
-    let (items, mut all, mut mirrors) =
-        (entry.items(), Vec::<Subscription>::new(), BTreeMap::<_, Mirror>::new());
+    let items = entry.items();
+    let mut all = Vec::<Subscription>::new();
+    let mut mirrors = BTreeMap::<_, Mirror>::new();
     if let Some(common) = common.filter(|_| items.len() > 1) {
         return Err(common.at.error(
             "each source needs its own bindings; write source = [{ name = \"orders\", bindings = [\"EXCHANGE/KEY\"] }, …]",

@@ -66,6 +66,10 @@ impl<'a> Entry<'a> {
         self.value.is_table()
     }
 
+    pub(super) fn is_integer(&self) -> bool {
+        self.value.is_integer()
+    }
+
     /// The entries of a table, in the order of the file.
     pub(super) fn entries(&self) -> Result<Vec<Self>, CommandError> {
         let table = self.value.as_table().ok_or_else(|| self.expected("a table"))?;

@@ -4,10 +4,9 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
-use aftercommit::Consumer;
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::InboxStore;
-use aftercommit::outbox::WakeHandle;
+use aftercommit::{Consumer, ServiceHandle};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping};
 
@@ -16,9 +15,9 @@ use crate::config::{Config, Posting};
 use crate::database::Database;
 
 /// Has no value.
-pub(super) struct Posts<'a>(&'a Infallible);
+pub(super) struct Posts(Infallible);
 
-impl Posts<'_> {
+impl Posts {
     pub(super) fn new(_: &Posting) -> Result<Self, CommandError> {
         Err(CommandError::NotCompiled(vec!["http"]))
     }
@@ -29,13 +28,13 @@ impl Posts<'_> {
         _: &ConsumerName,
         _: &Arc<Mapping>,
         _: Arc<Effects>,
-        _: Option<WakeHandle>,
+        _: ServiceHandle,
     ) -> Consumer<S> {
-        match *self.0 {}
+        match self.0 {}
     }
 
     pub(super) async fn connect(&self) -> String {
-        match *self.0 {}
+        match self.0 {}
     }
 
     pub(super) async fn try_samples(
@@ -45,6 +44,6 @@ impl Posts<'_> {
         _: &Mapping,
         _: (&Path, &SampleArgs),
     ) -> Result<u8, CommandError> {
-        match *self.0 {}
+        match self.0 {}
     }
 }

@@ -7,8 +7,7 @@ use aftercommit::core::ConsumerName;
 use aftercommit::http::Endpoint;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::lease::VerifyingStore;
-use aftercommit::outbox::WakeHandle;
-use aftercommit::{Consumer, Failure, Handled, Lease, LeaseHandler, Message};
+use aftercommit::{Consumer, Failure, Handled, Lease, LeaseHandler, Message, ServiceHandle};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, install_mapping};
 use async_trait::async_trait;
@@ -22,27 +21,27 @@ const MIN_DEADLINE: Duration = Duration::from_secs(60);
 const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 
 /// The endpoints of a config file.
-pub(super) struct Posts<'a> {
-    posting: &'a Posting,
+pub(super) struct Posts {
+    posting: Posting,
     /// By route.
     pub(super) endpoints: Vec<Option<Endpoint>>,
 }
 
-impl<'a> Posts<'a> {
-    pub(super) fn new(posting: &'a Posting) -> Result<Self, CommandError> {
-        Ok(Self { posting, endpoints: posting.endpoints()? })
+impl Posts {
+    pub(super) fn new(posting: &Posting) -> Result<Self, CommandError> {
+        Ok(Self { posting: posting.clone(), endpoints: posting.endpoints()? })
     }
 
-    /// `relay` is woken after each message, because the application may have appended events.
+    /// The service's relay is woken after each message, because the application may have appended events.
     pub(super) fn consumer<S: VerifyingStore>(
         &self,
         store: S,
         name: &ConsumerName,
         mapping: &Arc<Mapping>,
         effects: Arc<Effects>,
-        relay: Option<WakeHandle>,
+        service: ServiceHandle,
     ) -> Consumer<S> {
-        let posting = self.posting;
+        let posting = &self.posting;
         let mapping = Arc::clone(mapping);
         let handler = Routes { mapping: Arc::clone(&mapping), endpoints: self.endpoints.clone() };
         let consumer = if posting.verifies {
@@ -51,17 +50,19 @@ impl<'a> Posts<'a> {
             Consumer::leased(store, handler)
         };
         let deadline = MIN_DEADLINE.max(posting.timeout().unwrap_or_default() + DEADLINE_MARGIN);
-        let consumer =
-            posting.lease.into_iter().fold(consumer, Consumer::lease_duration).deadline(Some(deadline));
+        let mut consumer = consumer.deadline(Some(deadline));
+        if let Some(lease) = posting.lease {
+            consumer = consumer.lease_duration(lease);
+        }
         install_mapping(consumer, &mapping, name).on_committed(move |message| {
             effects.committed(&mapping, message);
-            relay.iter().for_each(WakeHandle::wake);
+            service.wake_relay();
         })
     }
 
     /// Connects to each endpoint, and returns what has been checked. An application that is not running is no fault of the file.
     pub(super) async fn connect(&self) -> String {
-        let endpoints = Vec::from_iter(self.endpoints.iter().flatten());
+        let endpoints: Vec<_> = self.endpoints.iter().flatten().collect();
         let mut connected = 0;
         for endpoint in &endpoints {
             match endpoint.check().await {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use aftercommit::ServiceError;
 use aftercommit::core::dead_letter::readable;
 use aftercommit::core::{ConsumerName, MessageId};
 use aftercommit::http::Endpoint;
@@ -30,7 +31,7 @@ const NO_RECORD: &str = "pausing the consumer: the application reported success,
 const LATE_RECORD: &str =
     "warning: the application responded before it committed; respond only after the commit";
 
-impl Posts<'_> {
+impl Posts {
     /// `database` is needed only to verify what is sent.
     pub(super) async fn try_samples(
         &self,
@@ -43,7 +44,7 @@ impl Posts<'_> {
         if let Some(database) = database {
             // Without the tables, the application's effect could not be verified.
             with_store!(database, |store| store.check().await)
-                .map_err(|error| super::failed(error.into()))?;
+                .map_err(|error| crate::startup::failed(ServiceError::Consumer(error.into())))?;
         }
         let apply = async |tried: Tried<'_>| {
             let Some(endpoint) = &self.endpoints[tried.route] else { return Ok(Ok(())) };

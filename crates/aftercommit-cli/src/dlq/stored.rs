@@ -50,6 +50,7 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
     const MISSING: &str =
         "this consumer has no stored message from that source; check --consumer and --source";
     let (url, config) = args.connection.resolve()?;
+    let store = args.store.with_config(config.as_ref());
     let consumer =
         args.consumer.as_deref().or(config.as_ref().map(|config| config.first().consumer.as_str()));
     let (consumer, source) = (consumer.unwrap_or_default(), args.source.as_str());
@@ -60,7 +61,7 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
             "--source and --to are the same; pass the new source as --to".to_owned(),
         ));
     }
-    let open = Database::open_for(Purpose::Operator, &url, &args.store, LABEL);
+    let open = Database::open_for(Purpose::Operator, &url, &store, LABEL);
     let database = unless_stopped(stop, "the database", open).await?;
     let code = async {
         let (admin, mut total) = (database.admin()?, Total::new("moved", "moved", args.json));

@@ -39,8 +39,8 @@ impl<'a> Target<'a> {
         if target.own_config().is_none()
             && let Ok(Some(url)) = target.database_url()
         {
-            let read =
-                known::deployments(&url, &args.store, args.consumer.as_deref(), args.source.as_deref());
+            let store = args.store.with_config(target.config.as_ref());
+            let read = known::deployments(&url, &store, args.consumer.as_deref(), args.source.as_deref());
             target.recorded = unless_stopped(stop, "the database", async { Ok(read.await) }).await?;
         }
         target.is_database = target.choose_storage()? == FailureStorage::Database;
@@ -121,8 +121,8 @@ impl<'a> Target<'a> {
 
     pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CommandError> {
         let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
-        let database =
-            self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await?;
+        let store = self.args.store.with_config(self.config.as_ref());
+        let database = self.wait_for_database(Database::open_for(purpose, &url, &store, LABEL)).await?;
         known::warn(&database.admin()?, self.consumer(), self.stop).await?;
         Ok(database)
     }

@@ -11,7 +11,7 @@ use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 
 pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CommandError> {
     let Subject { store, config, .. } = subject;
-    let for_config = config.as_ref().map(|config| store.for_statements(config));
+    let for_config = config.as_ref().map(|config| store.for_statements(&[config]));
     let database =
         Database::open_for(Purpose::Check, url, for_config.as_ref().unwrap_or(store), DatabaseLabel::ONLY)
             .await?;

@@ -103,6 +103,7 @@ pub(super) fn connection(args: &InitArgs) -> String {
     };
     let [consumer, source] =
         [&args.consumer, &args.source].map(|name| quoted(name.as_ref().unwrap_or(&args.table)));
+    let schema = args.schema.as_ref().map(|name| format!("schema = {}\n", quoted(name))).unwrap_or_default();
     format!(
         "# Messages are deduplicated under this name, which all instances share.
 consumer = {consumer}
@@ -110,7 +111,7 @@ consumer = {consumer}
 # The queue or topic, or a list of them.
 source = {source}
 {}
-",
+{schema}",
         url("broker", args.broker.as_deref()),
         url("database", args.connection.database.as_deref()),
     )

@@ -1,12 +1,12 @@
 //! The exporter's HTTP client. It also reports failures, whose causes the exporter discards.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
+use parking_lot::Mutex;
 use ureq::Agent;
 #[cfg(feature = "otel-tls")]
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
@@ -53,7 +53,7 @@ impl Client {
     }
 
     fn warn(&self, cause: &str) {
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
             output::warn(format!(

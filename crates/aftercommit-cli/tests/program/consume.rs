@@ -1,5 +1,7 @@
 //! The `consume` command on a queue file.
 
+mod several_files;
+
 use std::fs;
 
 use crate::run::Home;

@@ -101,7 +101,7 @@ fn consumer_moves_to_another_broker_behind_its_backlog_and_dead_letter() {
     run(&home, "dlq replay --all").expect(0);
     consumer.until("the blocked key", |_| effects() == ["a1", "a2", "a3", "b1", "b2", "b3"]);
     assert_eq!(get(&address, "/healthz").0, 200);
-    consumer.stop();
+    assert!(consumer.stop().contains("this process has left the previous broker"));
 }
 
 #[test]

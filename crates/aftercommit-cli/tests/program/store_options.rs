@@ -15,7 +15,7 @@ fn table_prefix_selects_the_tables_in_every_command() {
         let run = |words: &[&str]| {
             home.run(&[words, &["--database", url, "--table-prefix", "Shop_"]].concat()).expect(0)
         };
-        assert!(run(&["migrate"]).out.starts_with("created Shop_inbox_messages"));
+        assert!(run(&["migrate"]).out.starts_with("created the Shop_inbox_ and Shop_outbox_ tables"));
         assert!(run(&["migrate"]).out.starts_with("nothing to do"));
         for command in ["inbox", "outbox"] {
             run(&[command, "stats"]);
@@ -64,4 +64,48 @@ fn unsupported_channel_binding_is_reported_once() {
     let url = format!("{}?channel_binding=require", test_servers::services::postgres::url().unwrap());
     let output = Home::new().run(&["migrate", "--database", &url]).expect(3);
     assert_eq!(output.err.matches("no channel binding").count(), 1, "{}", output.err);
+}
+
+#[cfg(feature = "config")]
+#[test]
+fn schema_of_a_config_file_selects_the_tables_in_every_command() {
+    use crate::job::Job;
+    use crate::run::assert_prints;
+
+    let database = crate::database::Database::new();
+    let config = "schema = 'shop'\nid = '/id'\nfailures = 'database'\nrelay = true\n\
+        [on.'*']\nsql = 'INSERT INTO effects VALUES (:n)'\nparams.n.integer = '/n'";
+    let job = Job::new(Some(database.url()), "CREATE TABLE effects (n integer)", config);
+    let run = |line: &str| {
+        let words: Vec<_> = line.split(' ').chain(["--config", "c.toml"]).collect();
+        job.home.run(&words)
+    };
+    assert_prints(&run("migrate").expect(0), &["the schema shop"]);
+    job.publish([r#"{"id": "good", "n": 1}"#, r#"{"id": "bad"}"#].map(str::to_owned), &[]);
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("applied 1, duplicates 0, retried 0, dead-lettered 1");
+    consumer.stop();
+    job.rows(
+        "INSERT INTO shop.outbox_events (destination, event_id, status) VALUES ('d', 'evt-1', 'failed')",
+    );
+
+    for (line, code, expected) in [
+        ("status", 1, "dead letter"),
+        ("doctor", 0, "dead letter"),
+        ("dlq list", 0, "bad"),
+        ("inbox show --id good", 0, "good"),
+        ("outbox list", 0, "evt-1"),
+        ("consumer pause", 0, "paused c"),
+        ("dlq move --source s --to t", 0, "moved 1"),
+        ("audit", 0, "pause"),
+        ("init --sample in.jsonl --table effects", 0, "schema = \"shop\""),
+        ("inbox stats --schema other", 3, "other"),
+    ] {
+        assert_prints(&run(line).expect(code), &[expected]);
+    }
+    let mut relay = crate::service::Service::start(&job.home, &["relay", "--config", "c.toml"]);
+    relay.until_logged("publishing events");
+    relay.stop();
+    let in_public = job.rows("SELECT tablename::text FROM pg_tables WHERE schemaname = 'public'");
+    assert_eq!(in_public, ["effects"]);
 }

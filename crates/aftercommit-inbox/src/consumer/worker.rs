@@ -79,9 +79,14 @@ impl Worker {
             let source = self.subscription.source.clone();
             drop((guards, self));
             let _ = timeout(DEREGISTRATION_TIMEOUT, reports.wait()).await;
-            result.inspect(|()| {
-                tracing::info!(%consumer, source, "the consumer has stopped; all finished messages are settled");
-            })
+            match &result {
+                Ok(()) => {
+                    tracing::info!(%consumer, source, "the consumer has stopped; all finished messages are settled");
+                }
+                // The error does not name the consumer, and a process can have several.
+                Err(error) => tracing::error!(%consumer, source, %error, "the consumer has failed"),
+            }
+            result
         });
         Running::new(health, counts, task)
     }

@@ -98,9 +98,9 @@ impl Counted {
         Ok(match (reader, required, code.mentions("ROW_COUNT")) {
             (Some(reader), Some(required), _) => {
                 return Err(required.at.error(format!(
-                    "require_row counts the rows that an update matches, ROW_COUNT() at line {} counts those that it changes, and \
+                    "require_row counts the rows that an update matches, ROW_COUNT() at {}:{} counts those that it changes, and \
                      a connection reports only one of the two; move require_row to a SELECT … FOR UPDATE of the row",
-                    reader.at.line
+                    reader.at.file, reader.at.line
                 )));
             }
             (None, _, false) => Self::Matched,

@@ -6,54 +6,68 @@ use aftercommit_inbox::{Consumer, InboxStore};
 
 use crate::PRODUCTS;
 
-/// Adapts [topic subscriptions](Subscription::topic) to the broker, and refuses consumers that would take each other's messages.
-pub(super) fn resolve_sources(
-    subscriptions: &mut [&mut Subscription],
-    product: &str,
-) -> Result<(), ConfigError> {
-    let routes = PRODUCTS.iter().find(|known| known.name == product).map(|known| known.routes);
-    let invalid = |reason| Err(ConfigError::Invalid { what: "the list of consumers", reason });
-    let mut seen = Vec::new();
-    for Subscription { consumer, source, bindings, .. } in subscriptions {
-        warn_of_redundant_bindings(consumer, bindings);
-        if routes == Some(false) {
-            let whole_topics = Vec::from_iter(bindings.iter().filter(|it| it.key == Binding::ALL).cloned());
-            bindings
-                .retain(|it| it.key == Binding::ALL || whole_topics.iter().all(|all| all.from != it.from));
-            match std::mem::take(bindings).as_slice() {
-                [] => {}
-                [binding] if binding.key == Binding::ALL => source.clone_from(&binding.from),
-                _ => {
-                    return invalid(format!(
-                        "{consumer} has bindings, which {product} lacks; give it one Subscription::topic for each topic, without \
-                         with_event or with_binding, and ignore the other event types in the router"
-                    ));
-                }
-            }
+/// Makes a [topic subscription](Subscription::topic) read the topic itself on a broker without bindings.
+pub(super) fn adapt_topic(subscription: &mut Subscription, product: &str) -> Result<(), ConfigError> {
+    let Subscription { consumer, source, bindings, .. } = subscription;
+    warn_of_redundant_bindings(consumer, bindings);
+    if has_routes(product) != Some(false) {
+        return Ok(());
+    }
+    let all = std::mem::take(bindings);
+    let effective: Vec<_> = all.iter().filter(|binding| !is_redundant(binding, &all)).collect();
+    match effective.as_slice() {
+        [] => {}
+        [binding] if binding.key == Binding::ALL => source.clone_from(&binding.from),
+        _ => {
+            return Err(invalid_consumers(format!(
+                "{consumer} has bindings, which {product} lacks; give it one Subscription::topic for each \
+                 topic, without with_event or with_binding, and ignore the other event types in the router"
+            )));
         }
-        for (other, _) in seen.iter().filter(|(_, other)| other == source) {
-            if other == consumer {
-                return invalid(format!(
-                    "{consumer} reads {source} twice; combine its handlers in one Router"
-                ));
-            } else if routes == Some(true) {
-                return invalid(format!(
-                    "{other} and {consumer} read the queue {source}, so each would miss the other's messages; \
-                     Subscription::topic gives each its own queue"
-                ));
-            }
-        }
-        seen.push((consumer.clone(), source.clone()));
     }
     Ok(())
 }
 
+/// Refuses consumers that would take each other's messages.
+pub(super) fn refuse_shared_sources(
+    subscriptions: &[Subscription],
+    product: &str,
+) -> Result<(), ConfigError> {
+    for (index, Subscription { consumer, source, .. }) in subscriptions.iter().enumerate() {
+        for earlier in subscriptions[..index].iter().filter(|earlier| earlier.source == *source) {
+            let other = &earlier.consumer;
+            if other == consumer {
+                let reason = format!("{consumer} reads {source} twice; combine its handlers in one Router");
+                return Err(invalid_consumers(reason));
+            }
+            if has_routes(product) == Some(true) {
+                return Err(invalid_consumers(format!(
+                    "{other} and {consumer} read the queue {source}, so each would miss the other's \
+                     messages; give each its own queue, as Subscription::topic does"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// `None` for a broker that no URL selects.
+fn has_routes(product: &str) -> Option<bool> {
+    PRODUCTS.iter().find(|known| known.name == product).map(|known| known.routes)
+}
+
+const fn invalid_consumers(reason: String) -> ConfigError {
+    ConfigError::Invalid { what: "the list of consumers", reason }
+}
+
+fn is_redundant(binding: &Binding, all: &[Binding]) -> bool {
+    let has_whole_topic = all.iter().any(|other| other.from == binding.from && other.key == Binding::ALL);
+    has_whole_topic && binding.key != Binding::ALL
+}
+
 /// A binding beside that of the whole topic looks like a filter, but is none.
 fn warn_of_redundant_bindings(consumer: &ConsumerName, bindings: &[Binding]) {
-    let has_whole_topic = |topic: &str| bindings.iter().any(|it| it.from == topic && it.key == Binding::ALL);
-    for Binding { from, key } in
-        bindings.iter().filter(|it| it.key != Binding::ALL && has_whole_topic(&it.from))
-    {
+    for Binding { from, key } in bindings.iter().filter(|binding| is_redundant(binding, bindings)) {
         tracing::warn!(
             "{consumer} receives every event of {from}, so its binding for {key} has no effect; remove it, and ignore the other \
              event types in the router"
@@ -62,7 +76,7 @@ fn warn_of_redundant_bindings(consumer: &ConsumerName, bindings: &[Binding]) {
 }
 
 /// Returns the route that a relay can require for this consumer. Requiring one that the broker does not show would pause it for ever.
-pub async fn verifiable_route(
+pub(super) async fn verifiable_route(
     broker: &dyn Broker,
     subscription: &Subscription,
 ) -> Result<Option<Subscription>, BrokerError> {
@@ -92,6 +106,7 @@ pub(super) fn log_guarantees<S: InboxStore>(
         (false, false) => "in no guaranteed order",
     };
     let storage = if subscription.has_failures_at_broker() { "at the broker" } else { "in the database" };
+    let breaker = if consumer.has_circuit_breaker() { "with" } else { "without" };
     let kept = match consumer.retention_age() {
         Some(age) => format!("for {:.1} days", age.as_secs_f64() / 86_400.0),
         None if prunes => {
@@ -105,7 +120,7 @@ pub(super) fn log_guarantees<S: InboxStore>(
         name => format!("{name}, which is stored as {consumer},"),
     };
     tracing::info!(
-        "{name} {effect} each message of {source}, {order}; failures wait {storage}, with a circuit breaker; inbox records are \
+        "{name} {effect} each message of {source}, {order}; failures wait {storage}, {breaker} a circuit breaker; inbox records are \
          kept {kept}"
     );
 }

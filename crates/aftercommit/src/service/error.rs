@@ -21,6 +21,9 @@ pub enum ServiceError {
     /// The broker's URL is invalid, or the broker refused the connection.
     #[error("failed to connect to the broker")]
     Connect(#[from] ConnectError),
+    /// The same for the [previous broker](super::Service::previous_broker).
+    #[error("failed to connect to the previous broker")]
+    ConnectPrevious(#[source] ConnectError),
     /// A consumer could not be declared or started.
     #[error("failed to start the consumer {0}")]
     Start(ConsumerName, #[source] ConsumerError),
@@ -45,6 +48,15 @@ pub enum ServiceError {
     /// The consumers could not be compared with the recorded deployment, or contradict it.
     #[error("failed to check the consumers against the recorded deployment")]
     Deployment(#[source] ConsumerError),
+    /// A step of the `aftercommit` program failed.
+    #[doc(hidden)]
+    #[error("{error}")]
+    Program {
+        /// Its text includes its causes.
+        error: BoxError,
+        /// Whether a server is unavailable.
+        is_retryable: bool,
+    },
 }
 
 impl ServiceError {
@@ -58,10 +70,11 @@ impl ServiceError {
         match self {
             Self::Config(_) | Self::Listen(..) | Self::Server(_) => false,
             Self::Migrate(error) => error.is_retryable(),
-            Self::Connect(error) => error.is_retryable(),
+            Self::Connect(error) | Self::ConnectPrevious(error) => error.is_retryable(),
             Self::Start(_, error) | Self::Consumer(error) | Self::Deployment(error) => error.is_retryable(),
             Self::Relay(error) => error.is_retryable(),
             Self::ServerShutdownTimedOut(_) => true,
+            Self::Program { is_retryable, .. } => *is_retryable,
         }
     }
 }

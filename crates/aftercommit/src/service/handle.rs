@@ -1,13 +1,14 @@
 //! The state that a service shares with the application.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 #[cfg(feature = "endpoints")]
 use aftercommit_admin::status::Monitor;
 use aftercommit_core::Signal;
 use aftercommit_inbox::control::PauseHandle;
-use aftercommit_inbox::{Counts, Health, HealthIssue};
+use aftercommit_inbox::{Counts, Health, Running};
 use aftercommit_outbox::WakeHandle;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// Observes and controls a [`Service`](super::Service), also before it runs. Clones refer to the same service.
@@ -16,6 +17,8 @@ use tokio_util::sync::CancellationToken;
 pub struct ServiceHandle {
     pub(super) stop: CancellationToken,
     pub(super) started: CancellationToken,
+    /// A worker serves no requests, so it has only the readiness of its messaging.
+    is_worker: bool,
     state: Arc<Mutex<State>>,
 }
 
@@ -26,19 +29,55 @@ pub(super) struct State {
     pub(super) is_moving: bool,
     /// The error of the startup step that is being retried.
     pub(super) start_error: Option<String>,
-    pub(super) consumers: Option<(Health, Counts, PauseHandle)>,
-    pub(super) relay: Option<(Vec<Signal>, WakeHandle)>,
+    pub(super) consumers: Option<StartedConsumers>,
+    pub(super) relay: Option<StartedRelay>,
+    /// Further conditions of readiness.
+    pub(super) signals: Vec<Signal>,
     #[cfg(feature = "endpoints")]
     pub(super) monitor: Option<Monitor>,
 }
 
+#[derive(Debug)]
+pub(super) struct StartedConsumers {
+    health: Health,
+    counts: Counts,
+    pause: PauseHandle,
+}
+
+impl StartedConsumers {
+    pub(super) fn of(running: &Running) -> Self {
+        Self { health: running.health(), counts: running.counts(), pause: running.pause_handle() }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct StartedRelay {
+    pub(super) signals: Vec<Signal>,
+    wake: WakeHandle,
+}
+
+impl StartedRelay {
+    pub(super) fn of(running: &aftercommit_outbox::Running) -> Self {
+        Self { signals: running.signals().to_vec(), wake: running.wake_handle() }
+    }
+}
+
 impl ServiceHandle {
     pub(super) fn new() -> Self {
-        Self { stop: CancellationToken::new(), started: CancellationToken::new(), state: Arc::default() }
+        Self {
+            stop: CancellationToken::new(),
+            started: CancellationToken::new(),
+            is_worker: false,
+            state: Arc::default(),
+        }
+    }
+
+    pub(super) fn of_worker(stop: CancellationToken) -> Self {
+        Self { stop, is_worker: true, ..Self::new() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     #[cfg(feature = "endpoints")]
@@ -48,8 +87,8 @@ impl ServiceHandle {
 
     /// Wakes the relay after a commit, so that it publishes before its next poll. It does nothing while no relay runs.
     pub fn wake_relay(&self) {
-        if let Some((_, relay)) = &self.state().relay {
-            relay.wake();
+        if let Some(relay) = &self.state().relay {
+            relay.wake.wake();
         }
     }
 
@@ -87,6 +126,9 @@ impl ServiceHandle {
     /// the outbox keeps the events.
     #[must_use]
     pub fn not_serving(&self) -> Vec<String> {
+        if self.is_worker {
+            return self.not_ready();
+        }
         let is_migrated = self.state().is_migrated;
         self.reasons(is_migrated, |part| part == "database")
     }
@@ -101,35 +143,41 @@ impl ServiceHandle {
     /// Returns the health of the consumers that have started.
     #[must_use]
     pub fn consumer_health(&self) -> Option<Health> {
-        Some(self.state().consumers.as_ref()?.0.clone())
+        Some(self.state().consumers.as_ref()?.health.clone())
     }
 
     /// Returns the counts of the consumers that have started.
     #[must_use]
     pub fn counts(&self) -> Option<Counts> {
-        Some(self.state().consumers.as_ref()?.1.clone())
+        Some(self.state().consumers.as_ref()?.counts.clone())
     }
 
     /// Returns a handle that pauses and resumes the consumers that have started.
     #[must_use]
     pub fn pause_handle(&self) -> Option<PauseHandle> {
-        Some(self.state().consumers.as_ref()?.2.clone())
+        Some(self.state().consumers.as_ref()?.pause.clone())
     }
 
     fn reasons(&self, has_started: bool, selects: fn(&str) -> bool) -> Vec<String> {
         let state = self.state();
         if self.stop.is_cancelled() {
             return vec!["service: shutting down".to_owned()];
-        } else if !has_started {
-            return vec![format!("service: {}", state.start_error.as_deref().unwrap_or("starting"))];
         }
-        let consumers = state.consumers.iter().flat_map(|(health, ..)| health.not_ready());
-        let relay = state.relay.iter().flat_map(|(signals, _)| signals);
-        consumers
-            .map(|HealthIssue { part, reason, .. }| (part, reason))
-            .chain(relay.filter_map(|signal| Some((signal.part(), signal.reason()?))))
-            .filter(|(part, _)| selects(part))
-            .map(|(part, reason)| format!("{part}: {reason}"))
-            .collect()
+        if !has_started {
+            return vec![match &state.start_error {
+                Some(error) => format!("startup: {error}"),
+                None => "service: starting".to_owned(),
+            }];
+        }
+        let issues = state.consumers.iter().flat_map(|consumers| consumers.health.not_ready());
+        let mut reasons: Vec<_> =
+            issues.filter(|issue| selects(issue.part)).map(|issue| issue.to_string()).collect();
+        let signals = state.relay.iter().flat_map(|relay| &relay.signals).chain(&state.signals);
+        for signal in signals.filter(|signal| selects(signal.part())) {
+            if let Some(reason) = signal.reason() {
+                reasons.push(format!("{}: {reason}", signal.part()));
+            }
+        }
+        reasons
     }
 }

@@ -3,12 +3,12 @@
 use std::convert::Infallible;
 use std::future::pending;
 
-use aftercommit_core::{BoxError, BoxFuture, chain, inert};
+use aftercommit_core::{BoxError, BoxFuture, Signal, chain, inert};
 use aftercommit_inbox::{InboxStore, RetentionStore};
 use tokio_util::sync::CancellationToken;
 
 use super::start::Started;
-use super::{Parts, Service, ServiceError};
+use super::{Parts, Service, ServiceError, probe};
 
 impl<S: InboxStore + RetentionStore> Service<S> {
     /// Runs until SIGTERM or SIGINT, and then shuts down gracefully: first the consumers, then the relay.
@@ -52,7 +52,8 @@ impl<S: InboxStore + RetentionStore> Service<S> {
         self,
         server: impl IntoFuture<Output = Result<(), E>>,
     ) -> Result<(), ServiceError> {
-        let (mut parts, limit) = (self.parts, self.server_shutdown_timeout);
+        let mut parts = self.parts;
+        let limit = self.server_shutdown_timeout;
         let stop = parts.handle.stop.clone();
         let _stop = stop.drop_guard_ref();
         let signals = async {
@@ -65,7 +66,9 @@ impl<S: InboxStore + RetentionStore> Service<S> {
             parts.resolve()?;
             #[cfg(feature = "endpoints")]
             let _endpoints = listen(self.address, &parts.handle).await?;
-            parts.migrate().await?;
+            if let Err(halt) = parts.migrate().await {
+                return halt.into_result();
+            }
             if stop.is_cancelled() {
                 return Ok(());
             }
@@ -87,7 +90,9 @@ impl<S: InboxStore + RetentionStore> Service<S> {
             let (messaging, server) = tokio::join!(biased; messaging, server);
             let mut errors = messaging.into_iter().chain([server]).filter_map(Result::err);
             let first = errors.next();
-            errors.for_each(|error| tracing::error!(error = %inert(chain(&error)), "another part of the service also failed"));
+            for error in errors {
+                tracing::error!(error = %inert(chain(&error)), "another part of the service also failed");
+            }
             first.map_or(Ok(()), Err)
         };
         // The signals come first, because polling them installs their handlers.
@@ -102,15 +107,14 @@ impl<S: InboxStore + RetentionStore> Service<S> {
 impl<S: InboxStore + RetentionStore> Parts<S> {
     /// Returns the results of the startup, the consumers and the relay. The relay stops last, because the others append events.
     async fn run(&self, served: &CancellationToken) -> [Result<(), ServiceError>; 3] {
-        let (stop, consumed, mut started) = (&self.handle.stop, CancellationToken::new(), Started::default());
-        let start = match self.start_unless_stopped(&mut started).await {
-            // A step returns a retryable error only at a shutdown. A move may fail with any.
-            Some(Err(error)) if !error.is_retryable() || matches!(error, ServiceError::Consumer(_)) => {
-                stop.cancel();
-                Err(error)
-            }
-            _ => Ok(()),
-        };
+        let stop = &self.handle.stop;
+        let mut started = Started::default();
+        let start = self.start(&mut started).await.or_else(|halt| {
+            stop.cancel();
+            halt.into_result()
+        });
+        let probe = self.probe(&started);
+        let consumed = CancellationToken::new();
         let consumers = async {
             let _consumed = consumed.drop_guard_ref();
             let Some(consumers) = started.consumers else { return Ok(()) };
@@ -126,22 +130,27 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             };
             Ok(relay.until(others).await?)
         };
-        let (consumers, relay) = tokio::join!(biased; consumers, relay);
+        let (consumers, relay, _) = tokio::join!(biased; consumers, relay, stop.run_until_cancelled(probe));
         [start, consumers, relay]
     }
 
-    async fn start_unless_stopped(&self, started: &mut Started) -> Option<Result<(), ServiceError>> {
-        let stop = &self.handle.stop;
-        let (brokers, broker_move) = match stop.run_until_cancelled(self.connect()).await? {
-            Ok(connected) => connected,
-            Err(error) => return Some(Err(error)),
+    /// An idle consumer may not use the database, and an idle relay does not use the broker. A consumer reports its broker itself.
+    fn probe(&self, started: &Started) -> BoxFuture<'_, ()> {
+        let watch = |part| {
+            let signal = Signal::up(part);
+            self.handle.state().signals.push(signal.clone());
+            signal
         };
-        if let Some(change) = broker_move
-            && let Err(error) = self.leave_previous_broker(&change, started).await
-        {
-            return Some(Err(error));
+        match started {
+            _ if !self.has_probes => Box::pin(async {}),
+            Started { consumers: None, relay: Some(relay), broker: Some(broker) } => {
+                let signal = watch("broker");
+                relay.report_signal(&signal);
+                let broker = broker.clone();
+                Box::pin(async move { probe::run(signal, || broker.publisher()).await })
+            }
+            _ => Box::pin(probe::run(watch("database"), || self.store.open())),
         }
-        stop.run_until_cancelled(self.start(brokers, started)).await
     }
 }
 

@@ -2,25 +2,33 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_core::{Broker, ConfigError, ConsumerName, backoff, chain, inert};
+use aftercommit_core::{Broker, ConfigError, ConsumerName, FailureStorage, Subscription};
 use aftercommit_inbox::deployment::{BrokerMove, Queues, announce, declare};
-use aftercommit_inbox::{InboxStore, Retention, RetentionStore, Running};
-use futures_util::TryFutureExt as _;
+use aftercommit_inbox::{Consumer, InboxStore, Retention, RetentionStore, Running};
+use aftercommit_outbox::RelayError;
+use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 
-use super::defaults::{log_guarantees, resolve_sources, verifiable_route};
-use super::{BrokerSource, Brokers, Parts, ServiceError};
+use super::defaults::{adapt_topic, log_guarantees, refuse_shared_sources, verifiable_route};
+use super::handle::{StartedConsumers, StartedRelay};
+use super::retry::Halt;
+use super::{BrokerSource, Brokers, Definition, Member, Parts, ServiceError};
 use crate::{connect, product_of};
-
-const FIRST_DELAY: Duration = Duration::from_millis(250);
-const MAX_DELAY: Duration = Duration::from_secs(5);
 
 /// What has started so far. It outlives an interrupted or failed startup, so that it is shut down gracefully.
 #[derive(Default)]
 pub(super) struct Started {
+    pub(super) broker: Option<Arc<dyn Broker>>,
     pub(super) consumers: Option<Running>,
     pub(super) relay: Option<aftercommit_outbox::Running>,
+}
+
+/// A consumer that is ready to start.
+struct Prepared<'a, S: InboxStore> {
+    member: &'a Member<S>,
+    consumer: Consumer<S>,
+    /// At least one.
+    subscriptions: Vec<Subscription>,
 }
 
 impl<S: InboxStore + RetentionStore> Parts<S> {
@@ -35,29 +43,27 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
             BrokerSource::Connected(broker) => broker.product(),
         };
         if let Some(url) = &self.previous_broker {
-            product_of(url.expose())?;
+            product_of(url.expose()).map_err(ServiceError::ConnectPrevious)?;
         }
-        for (subscription, _) in &mut self.consumers {
-            subscription.migrates_broker &= self.migrates;
-            *subscription = subscription.clone().with_topic_prefix(&self.topic_prefix);
+        for Member { subscriptions, definition } in &mut self.consumers {
+            for subscription in subscriptions {
+                subscription.migrates_broker &= self.migrates;
+                *subscription = subscription.clone().with_topic_prefix(&self.topic_prefix);
+                if self.stores_failures {
+                    subscription.failures = FailureStorage::Database;
+                }
+                if matches!(definition, Definition::Built(_)) {
+                    adapt_topic(subscription, product)?;
+                }
+            }
         }
-        // The first declaration of a topic decides whether it can keep an order.
-        self.consumers.sort_by_key(|(subscription, _)| !subscription.requires_order);
-        let mut subscriptions =
-            Vec::from_iter(self.consumers.iter_mut().map(|(subscription, _)| subscription));
-        if self.stores_failures {
-            subscriptions.iter_mut().for_each(|it| it.failures = aftercommit_core::FailureStorage::Database);
-        }
-        Ok(resolve_sources(&mut subscriptions, product)?)
+        Ok(refuse_shared_sources(&self.subscriptions(), product)?)
     }
 
     /// A shutdown lets a running migration finish.
-    pub(super) async fn migrate(&self) -> Result<(), ServiceError> {
+    pub(super) async fn migrate(&self) -> Result<(), Halt> {
         if self.migrates {
-            match self.retry(|| self.store.apply_migrations().map_err(ServiceError::Migrate)).await {
-                Err(interrupted) if interrupted.is_retryable() => return Ok(()),
-                result => result?,
-            }
+            self.retry(|| self.store.apply_migrations().map_err(ServiceError::Migrate)).await?;
         }
         #[cfg(feature = "endpoints")]
         self.monitor_status();
@@ -73,124 +79,216 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         self.handle.state().monitor = Some(Monitor::new(&self.store, sides.into_iter().flatten()));
     }
 
-    /// Declares the consumers' sources, and returns the move that must precede their start. Cancel safe.
-    pub(super) async fn connect(&self) -> Result<(Brokers, Option<BrokerMove>), ServiceError> {
-        let broker = match &self.broker {
-            BrokerSource::Url(url) => self.retry(|| connect(url.expose()).err_into()).await?,
-            BrokerSource::Connected(broker) => Arc::clone(broker),
-        };
-        let subscriptions = Vec::from_iter(self.consumers.iter().map(|(it, _)| it.clone()));
-        let previous = match &self.previous_broker {
-            Some(url) => Some(self.retry(|| connect(url.expose()).err_into()).await?),
-            None => None,
-        };
-        let plan = || BrokerMove::plan(&self.store, &broker, previous.clone(), &subscriptions);
-        let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
-        let queues = if self.declares { Queues::DeclaredNext } else { Queues::MayExist };
-        if !subscriptions.is_empty() {
-            self.retry(|| {
-                announce(&self.store, &*broker, &subscriptions, queues).map_err(ServiceError::Deployment)
-            })
-            .await?;
+    /// Runs the steps after the migration. The caller shuts down what they leave in `started`.
+    pub(super) async fn start(&self, started: &mut Started) -> Result<(), Halt> {
+        let brokers = self.unless_stopped(self.connect()).await?;
+        started.broker = Some(Arc::clone(&brokers.current));
+        if let Some(change) = self.unless_stopped(self.declare(&brokers)).await? {
+            self.leave_previous_broker(&change, started).await?;
         }
-        if self.declares {
-            for (subscription, _) in &self.consumers {
-                self.retry(|| {
-                    declare(&self.store, &*broker, subscription).map_err(ServiceError::starting(subscription))
-                })
-                .await?;
-            }
-        }
-        Ok((Brokers { current: broker, previous }, broker_move))
-    }
-
-    /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.
-    pub(super) async fn start(&self, brokers: Brokers, started: &mut Started) -> Result<(), ServiceError> {
-        let broker = Arc::clone(&brokers.current);
-        let retentions = self.default_retentions(&*broker).await?;
-        for (subscription, consumer) in &self.consumers {
-            let consumer = match (consumer.retention_age(), retentions.get(&subscription.consumer)) {
-                (None, Some(&Some(retention))) => consumer.clone().retention(retention),
-                _ => consumer.clone(),
-            };
-            let consumer = if self.declares { consumer.declare_when_missing(true) } else { consumer };
-            let start = || consumer.clone().start(Arc::clone(&broker), subscription.clone());
-            let next = self.retry(|| start().map_err(ServiceError::starting(subscription))).await?;
-            log_guarantees(subscription, &consumer, self.prunes);
-            self.add_consumer(started, next);
-        }
-        started.relay = self.retry(|| self.start_relay(&brokers).err_into()).await?;
-        self.handle.state().relay =
-            started.relay.as_ref().map(|it| (it.signals().to_vec(), it.wake_handle()));
+        let consumers = self.unless_stopped(self.prepare(&*brokers.current)).await?;
+        self.unless_stopped(self.start_consumers(consumers, &brokers.current, started)).await?;
+        // Last, so that it publishes nothing before the consumers' queues are checked.
+        started.relay = self.unless_stopped(self.retry(|| self.start_relay(&brokers).err_into())).await?;
+        self.handle.state().relay = started.relay.as_ref().map(StartedRelay::of);
         self.handle.started.cancel();
         Ok(())
     }
 
-    pub(super) fn add_consumer(&self, started: &mut Started, next: Running) {
-        let all = started.consumers.take().into_iter().fold(next, Running::join);
-        self.handle.state().consumers = Some((all.health(), all.counts(), all.pause_handle()));
-        started.consumers = Some(all);
+    async fn connect(&self) -> Result<Brokers, Halt> {
+        let current = match &self.broker {
+            BrokerSource::Url(url) => self.retry(|| connect(url.expose()).err_into()).await?,
+            BrokerSource::Connected(broker) => Arc::clone(broker),
+        };
+        let Some(url) = &self.previous_broker else { return Ok(Brokers { current, previous: None }) };
+        let previous = self.retry(|| connect(url.expose()).map_err(ServiceError::ConnectPrevious)).await?;
+        Ok(Brokers { current, previous: Some(previous) })
     }
 
-    /// Returns the safe retention of each inbox that needs one. Subscriptions with one consumer name share an inbox.
-    async fn default_retentions(
-        &self,
-        broker: &dyn Broker,
-    ) -> Result<HashMap<&ConsumerName, Option<Retention>>, ServiceError> {
-        let mut retentions = HashMap::new();
-        for (subscription, consumer) in &self.consumers {
-            let name = &subscription.consumer;
-            if self.prunes && consumer.retention_age().is_none() && !retentions.contains_key(name) {
-                let all = self.consumers.iter().map(|(other, _)| other);
-                let same_inbox = Vec::from_iter(all.filter(|other| other.consumer == *name));
-                let read = || {
-                    Retention::for_republished_sources(broker, &same_inbox, self.republishing)
-                        .map_err(ServiceError::starting(subscription))
-                };
-                retentions.insert(name, self.retry(read).await?);
+    /// Records and declares the consumers' sources, and returns the move that must precede their start.
+    async fn declare(&self, brokers: &Brokers) -> Result<Option<BrokerMove>, Halt> {
+        let broker = &*brokers.current;
+        let mut subscriptions = self.subscriptions();
+        let plan =
+            || BrokerMove::plan(&self.store, &brokers.current, brokers.previous.clone(), &subscriptions);
+        let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
+        if !subscriptions.is_empty() {
+            let queues = if self.declares { self.declared_queues } else { Queues::MayExist };
+            let record = || announce(&self.store, broker, &subscriptions, queues);
+            self.retry(|| record().map_err(ServiceError::Deployment)).await?;
+        }
+        if self.declares {
+            // The first declaration of a topic decides whether it can keep an order.
+            subscriptions.sort_by_key(|subscription| !subscription.requires_order);
+            for subscription in &subscriptions {
+                let create = || declare(&self.store, broker, subscription);
+                self.retry(|| create().map_err(ServiceError::starting(subscription))).await?;
             }
         }
-        Ok(retentions)
+        Ok(broker_move)
+    }
+
+    /// Runs the consumers on the previous broker until they may start on the new one.
+    async fn leave_previous_broker(&self, change: &BrokerMove, started: &mut Started) -> Result<(), Halt> {
+        let consumers = self.unless_stopped(self.prepare_to_drain(change)).await?;
+        self.unless_stopped(self.start_consumers(consumers, change.previous(), started)).await?;
+        self.handle.state().is_moving = true;
+        // The shutdown of these consumers is no reason for a restart.
+        let on_stop = || self.handle.state().consumers = None;
+        let result = change.run(started.consumers.take(), self.handle.stop.cancelled(), on_stop).await;
+        self.handle.state().is_moving = false;
+        let has_left = result.map_err(|error| Halt::Failed(error.into()))?;
+        if has_left { Ok(()) } else { Err(Halt::Shutdown) }
+    }
+
+    /// Creates the consumers that have queues on the previous broker.
+    async fn prepare_to_drain(&self, change: &BrokerMove) -> Result<Vec<Prepared<'_, S>>, Halt> {
+        let mut prepared = Vec::new();
+        let mut first_index = 0;
+        for member in &self.consumers {
+            let indexes = first_index..first_index + member.subscriptions.len();
+            first_index = indexes.end;
+            let subscriptions: Vec<_> = change
+                .queues()
+                .filter(|(index, _)| indexes.contains(index))
+                .map(|(_, queue)| queue.clone())
+                .collect();
+            if !subscriptions.is_empty() {
+                let consumer = self.build(member, &**change.previous(), &subscriptions).await?;
+                prepared.push(Prepared { member, consumer, subscriptions });
+            }
+        }
+        Ok(prepared)
+    }
+
+    /// Creates every consumer, so that none starts if another cannot be created.
+    async fn prepare(&self, broker: &dyn Broker) -> Result<Vec<Prepared<'_, S>>, Halt> {
+        // Subscriptions with one consumer name share an inbox, and so a retention.
+        let mut retentions = HashMap::<&ConsumerName, Option<Retention>>::new();
+        let mut prepared = Vec::new();
+        for member in &self.consumers {
+            let Some(first) = member.subscriptions.first() else { continue };
+            let mut consumer = self.build(member, broker, &member.subscriptions).await?;
+            if self.prunes(member) && consumer.retention_age().is_none() {
+                if !retentions.contains_key(&first.consumer) {
+                    retentions.insert(&first.consumer, self.safe_retention(broker, first).await?);
+                }
+                if let Some(retention) = retentions[&first.consumer] {
+                    consumer = consumer.retention(retention);
+                }
+            }
+            if self.declares {
+                consumer = consumer.declare_when_missing(true);
+            }
+            prepared.push(Prepared { member, consumer, subscriptions: member.subscriptions.clone() });
+        }
+        Ok(prepared)
+    }
+
+    async fn build(
+        &self,
+        member: &Member<S>,
+        broker: &dyn Broker,
+        subscriptions: &[Subscription],
+    ) -> Result<Consumer<S>, Halt> {
+        match &member.definition {
+            Definition::Built(consumer) => Ok(Consumer::clone(consumer)),
+            Definition::Factory(factory) => {
+                self.retry(|| factory.build(&self.store, broker, subscriptions)).await
+            }
+        }
+    }
+
+    fn prunes(&self, member: &Member<S>) -> bool {
+        match &member.definition {
+            Definition::Built(_) => self.prunes,
+            Definition::Factory(factory) => self.prunes && factory.derives_retention(),
+        }
+    }
+
+    /// Returns the retention that outlasts every redelivery to this subscription's inbox.
+    async fn safe_retention(
+        &self,
+        broker: &dyn Broker,
+        subscription: &Subscription,
+    ) -> Result<Option<Retention>, Halt> {
+        let all = self.subscriptions();
+        let same_inbox: Vec<_> = all.iter().filter(|other| other.consumer == subscription.consumer).collect();
+        let read = || Retention::for_republished_sources(broker, &same_inbox, self.republishing);
+        self.retry(|| read().map_err(ServiceError::starting(subscription))).await
+    }
+
+    async fn start_consumers(
+        &self,
+        consumers: Vec<Prepared<'_, S>>,
+        broker: &Arc<dyn Broker>,
+        started: &mut Started,
+    ) -> Result<(), Halt> {
+        let starts: Vec<_> = consumers.iter().map(|prepared| self.start_consumer(prepared, broker)).collect();
+        let mut starts = stream::iter(starts).buffer_unordered(self.concurrent_starts);
+        while let Some(next) = starts.next().await {
+            let mut all = next?;
+            if let Some(earlier) = started.consumers.take() {
+                all = earlier.join(all);
+            }
+            self.handle.state().consumers = Some(StartedConsumers::of(&all));
+            started.consumers = Some(all);
+        }
+        Ok(())
+    }
+
+    async fn start_consumer(
+        &self,
+        prepared: &Prepared<'_, S>,
+        broker: &Arc<dyn Broker>,
+    ) -> Result<Running, Halt> {
+        let Prepared { member, consumer, subscriptions } = prepared;
+        let start = || consumer.clone().start_all(Arc::clone(broker), subscriptions.clone());
+        let running = self.retry(|| start().map_err(ServiceError::starting(&subscriptions[0]))).await?;
+        for subscription in subscriptions.iter().filter(|subscription| !subscription.is_draining) {
+            log_guarantees(subscription, consumer, self.prunes(member));
+        }
+        if let Definition::Factory(factory) = &member.definition {
+            factory.started(&running);
+        }
+        Ok(running)
     }
 
     async fn start_relay(
         &self,
         brokers: &Brokers,
-    ) -> Result<Option<aftercommit_outbox::Running>, aftercommit_outbox::RelayError> {
+    ) -> Result<Option<aftercommit_outbox::Running>, RelayError> {
         let Some(start) = &self.relay else { return Ok(None) };
         let broker = &brokers.current;
         let mut routes = Vec::new();
-        for (subscription, _) in &self.consumers {
+        for subscription in &self.subscriptions() {
             routes.extend(verifiable_route(&**broker, subscription).await?);
         }
         let running = start(brokers, routes.clone(), &self.topic_prefix).await?;
+        let required_queues: Vec<_> = routes.iter().map(|route| &route.source).collect();
         tracing::info!(
-            required_queues = ?Vec::from_iter(routes.iter().map(|route| &route.source)),
-            "the relay publishes each event to {} at least once; only events with a sequence can keep their order after a failed publish",
+            ?required_queues,
+            "the relay publishes each event to {} at least once; only events with a sequence can keep their \
+             order after a failed publish",
             broker.product()
         );
         Ok(Some(running))
     }
 
-    /// Repeats a step while its error is retryable. It returns such an error only at a shutdown.
-    pub(super) async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, ServiceError>
+    /// The subscriptions of all consumers, in the order of their addition.
+    fn subscriptions(&self) -> Vec<Subscription> {
+        self.consumers.iter().flat_map(|member| member.subscriptions.clone()).collect()
+    }
+
+    async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, Halt>
     where
         F: Future<Output = Result<T, ServiceError>>,
     {
-        let mut failures = 0_u32;
-        loop {
-            let error = match step().await {
-                Err(error) if error.is_retryable() => error,
-                result => {
-                    self.handle.state().start_error = None;
-                    return result;
-                }
-            };
-            tracing::warn!(error = %inert(chain(&error)), "the service cannot start yet; retrying");
-            self.handle.state().start_error = Some(chain(&error));
-            let delay = tokio::time::sleep(backoff::delay(failures, FIRST_DELAY, MAX_DELAY));
-            self.handle.stop.run_until_cancelled(delay).await.ok_or(error)?;
-            failures = failures.saturating_add(1);
-        }
+        self.retry.run(&self.handle, step).await
+    }
+
+    /// Runs a cancel-safe step until the shutdown.
+    async fn unless_stopped<T>(&self, step: impl Future<Output = Result<T, Halt>>) -> Result<T, Halt> {
+        self.handle.stop.run_until_cancelled(step).await.unwrap_or(Err(Halt::Shutdown))
     }
 }

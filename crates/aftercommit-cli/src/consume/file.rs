@@ -1,0 +1,127 @@
+//! One config file of `consume`, with what is needed to check and run it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use aftercommit::core::Fault;
+use aftercommit::inbox::InboxStore as _;
+use aftercommit_diagnostics::command::CommandError;
+use aftercommit_statements::{Mapping, StatementStore as _};
+
+use super::post::Posts;
+use super::{dry_run, try_mirror};
+use crate::args::{ConsumeArgs, SampleArgs};
+use crate::config::Config;
+use crate::database::{Database, with_store};
+
+pub(super) struct ConsumerFile {
+    pub(super) config: Config,
+    pub(super) mapping: Arc<Mapping>,
+    pub(super) posts: Option<Posts>,
+    /// Whether the process has other files, so that a message must name this one.
+    pub(super) has_siblings: bool,
+}
+
+impl ConsumerFile {
+    /// It needs no server.
+    pub(super) fn load(path: &Path, args: &ConsumeArgs) -> Result<Self, CommandError> {
+        let mut config = Config::load(path, args.database.as_deref())?;
+        if let Some(url) = &args.broker {
+            config.adapt_to_broker(url)?;
+        }
+        let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
+        let posts = config.posting.as_ref().map(Posts::new).transpose()?;
+        Ok(Self { config, mapping, posts, has_siblings: args.config.len() > 1 })
+    }
+
+    /// Names this file in an error that does not start with one of its lines.
+    pub(super) fn name_in(&self, mut error: CommandError) -> CommandError {
+        if self.has_siblings
+            && let CommandError::Usage(message) | CommandError::Failed { message, .. } = &mut error
+        {
+            *message = format!("{}: {message}", self.config.file);
+        }
+        error
+    }
+
+    /// `--check`. Returns what has been checked.
+    pub(super) async fn describe_check(&self, database: &Database) -> Result<String, CommandError> {
+        if let Some(posts) = &self.posts {
+            return Ok(posts.connect().await);
+        }
+        let Checked { prepared, skipped } =
+            check(database, &self.config).await.map_err(|error| self.name_in(error))?;
+        let mut parts = Vec::new();
+        if self.config.routed().next().is_some() {
+            let plural = if prepared == 1 { "" } else { "s" };
+            let mut text = format!("prepared {prepared} statement{plural}");
+            if skipped > 0 {
+                text += &format!(", and skipped {skipped} for the outbox, which the first start creates");
+            }
+            parts.push(text);
+        }
+        parts.extend(self.config.mirrors.values().map(|mirror| format!("can mirror {}", mirror.table)));
+        Ok(parts.join("; "))
+    }
+
+    /// `--try`.
+    pub(super) async fn try_samples(
+        &self,
+        database: &Database,
+        samples: &Path,
+        args: &SampleArgs,
+    ) -> Result<u8, CommandError> {
+        let Self { config, mapping, .. } = self;
+        if let Some(posts) = &self.posts {
+            return posts.try_samples(Some(database), config, mapping, (samples, args)).await;
+        }
+        let source = args.topic.as_ref().unwrap_or(&config.first().source);
+        match config.mirrors.get(source) {
+            Some(mirror) => try_mirror::run(database, config, mirror, (samples, args)).await,
+            None if mapping.routes.is_empty() => {
+                Err(CommandError::Usage(format!("the config file has no source {source}; correct --topic")))
+            }
+            None => dry_run::run(database, config, mapping, (samples, args)).await,
+        }
+    }
+}
+
+/// The numbers of statements that a check has handled.
+#[derive(Default)]
+pub(crate) struct Checked {
+    prepared: usize,
+    /// They need the outbox that the first start creates.
+    skipped: usize,
+}
+
+/// Prepares the statements without running them, and checks the mirrored tables.
+pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checked, CommandError> {
+    let product = database.product();
+    let max_sessions = with_store!(database, |store| store.max_sessions());
+    let max_lanes = (max_sessions / config.subscriptions.len()).max(1);
+    let holds_connections = config.posting.is_none();
+    if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| holds_connections && *lanes > max_lanes)
+    {
+        let cause = if product == "sqlite" { "" } else { " with the pool size in the database's URL" };
+        return Err(at.error(format!("the maximum on {product} is {max_lanes}{cause}")));
+    }
+    for mirror in config.mirrors.values() {
+        database.for_mirrors().check(mirror).await?;
+    }
+    let mut checked = Checked::default();
+    for route in &config.mapping.routes {
+        for statement in &route.statements {
+            let is_unmigrated = async || {
+                let tables = with_store!(database, |store| store.check().await);
+                tables.is_err_and(|error| error.fault() == Fault::Schema)
+            };
+            if config.migrate && statement.uses_outbox() && is_unmigrated().await {
+                checked.skipped += 1;
+            } else {
+                with_store!(database, |store| store.check_statement(route, statement)).await?;
+                checked.prepared += 1;
+            }
+        }
+    }
+    Ok(checked)
+}
