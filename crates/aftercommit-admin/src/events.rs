@@ -55,7 +55,7 @@ impl EventSelection {
 }
 
 impl Admin {
-    /// Changes at most `batch.most` events in several transactions, and passes each to `changed`. Returns `false` if it was stopped.
+    /// Changes at most `batch.limit` events in several transactions, and passes each to `changed`. Returns `false` if it was stopped.
     ///
     /// # Errors
     /// [`StoreError`] if a statement fails. Calling it again continues.
@@ -69,12 +69,12 @@ impl Admin {
         recording: &Recording,
         mut changed: impl FnMut(&OutboxEntry),
     ) -> Result<bool, StoreError> {
-        let mut left = batch.most;
+        let mut left = batch.limit;
         while left > 0 {
             if recording.stop().is_cancelled() {
                 return Ok(false);
             }
-            batch.most = left.min(BATCH);
+            batch.limit = left.min(BATCH);
             let (entries, next) = self.change_recorded(action, &batch, recording).await?;
             entries.iter().for_each(&mut changed);
             recording.add_changed(entries.len() as u64);
@@ -153,7 +153,7 @@ impl Admin {
         first_batch: usize,
         mut visit: impl FnMut(OutboxEntry) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let mut batch = Batch { filter: filter.clone(), after, most: first_batch, dry_run: true };
+        let mut batch = Batch { filter: filter.clone(), after, limit: first_batch, dry_run: true };
         batch.filter.status = Some(Status::Failed);
         // A custom store may ignore these fields.
         let is_named = |entry: &OutboxEntry| {
@@ -168,7 +168,7 @@ impl Admin {
             else {
                 return Ok(());
             };
-            (batch.after, batch.most) = (next, BATCH);
+            (batch.after, batch.limit) = (next, BATCH);
         }
     }
 
@@ -250,5 +250,5 @@ impl Admin {
 
 /// Where the next batch begins, unless this one was the last.
 fn next_position(entries: &[OutboxEntry], batch: &Batch) -> Option<i64> {
-    entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position)
+    entries.last().filter(|_| entries.len() == batch.limit).map(|last| last.position)
 }

@@ -1,13 +1,14 @@
 //! Records a change in the audit log while it runs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_inbox::audit::{AuditLog, DiscardLog, Progress, Status};
 use aftercommit_inbox::failures::admin::retry_conflicts;
 use aftercommit_inbox::letters::{Bulk, Objection, Outcome};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -162,7 +163,7 @@ impl Recording {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use aftercommit_core::{BoxError, ConfigError, Converter, Message};
 use async_trait::async_trait;
+use parking_lot::RwLock;
 
 use crate::client::{Client, Format};
 use crate::decode;
@@ -118,12 +119,12 @@ impl Registry {
     }
 
     fn cached(&self, id: u32) -> Result<Arc<Format>, DecodeError> {
-        let formats = self.shared.formats.read().unwrap_or_else(PoisonError::into_inner);
+        let formats = self.shared.formats.read();
         formats.get(&id).cloned().unwrap_or(Err(DecodeError::UnknownSchema { id }))
     }
 
     fn store(&self, id: u32, format: Result<Format, DecodeError>) {
-        let mut formats = self.shared.formats.write().unwrap_or_else(PoisonError::into_inner);
+        let mut formats = self.shared.formats.write();
         // A concurrent fetch may have succeeded, and its caller relies on that.
         if formats.get(&id).is_some_and(Result::is_ok) {
             return;

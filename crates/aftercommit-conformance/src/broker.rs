@@ -14,7 +14,7 @@ mod trials;
 mod tests;
 
 pub use fixture::{Ability, BrokerFixture};
-pub use sandbox::{BrokerSandbox, Depth, Part, Stage};
+pub use sandbox::{BrokerSandbox, Depth, Part};
 pub use text::as_text;
 
 use std::process::ExitCode;

@@ -20,7 +20,7 @@ mod storage;
 mod trials;
 
 pub(crate) use context::{id, tick};
-pub use fixture::{Books, Effect, InboxFixture, InboxSandbox, Ledger};
+pub use fixture::{Effect, InboxFixture, InboxSandbox};
 pub(crate) use recorder::TestRecorder;
 
 use std::process::ExitCode;

@@ -9,7 +9,7 @@ mod sandbox;
 mod trials;
 
 pub use broken::{Broken, BrokenFixture, BrokenOutbox};
-pub use sandbox::{OutboxFixture, OutboxSandbox, OutboxStage, Row, Writer};
+pub use sandbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 
 use std::process::ExitCode;
 use std::sync::Arc;

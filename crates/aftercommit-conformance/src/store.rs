@@ -15,7 +15,7 @@ mod trials;
 
 pub use broken::{Broken, BrokenFixture, BrokenSession, BrokenStore, Defect};
 pub use fixture::{Ability, StoreFixture};
-pub use sandbox::{Act, Attempts, Lost, StoreSandbox, StoreStage};
+pub use sandbox::{Act, Attempts, Lost, StoreSandbox};
 pub use sequences::sequence_trials;
 
 use std::process::ExitCode;

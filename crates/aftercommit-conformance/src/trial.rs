@@ -5,12 +5,13 @@ mod log;
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use libtest_mimic::Completion;
+use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 
 use aftercommit_core::{BoxError, chain};
@@ -189,9 +190,9 @@ fn as_test(
         // Lock outside the runtime, so that waiting does not count towards the test's timeout.
         let (_exclusive, _shared);
         if trial.is_alone() {
-            _exclusive = server.write().unwrap_or_else(PoisonError::into_inner);
+            _exclusive = server.write();
         } else {
-            _shared = server.read().unwrap_or_else(PoisonError::into_inner);
+            _shared = server.read();
         }
         let (start, lines) = (Instant::now(), log.count());
         let outcome = run(&trial)?;

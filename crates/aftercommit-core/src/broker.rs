@@ -16,9 +16,6 @@ use crate::source_state::SourceState;
 use crate::subscription::{ConfigError, Subscription};
 use crate::target::BrokerIdentity;
 
-/// What [`Broker::dead_letter`] names by default. Unlike a new method, this passes through wrappers written for earlier releases.
-const NO_DEAD_LETTERS: &str = "(no dead-letter destination)";
-
 /// A connection to a message broker. Each broker crate returns one from its `connect(config)` function.
 ///
 /// # Contract
@@ -27,13 +24,13 @@ const NO_DEAD_LETTERS: &str = "(no dead-letter destination)";
 /// - Opening a source never creates topology. Only [`declare`](Self::declare) or the operator does.
 /// - A broker implements all of [`again`](Self::again), [`dead_letter`](Self::dead_letter) and [`dead_letters`](Self::dead_letters),
 ///   or none. Without them, its consumers must keep their [failures in the database](Subscription::failures_in_database).
+///
 #[async_trait]
 pub trait Broker: Send + Sync {
     /// The broker's name, as used in logs and the `product` metric label.
     fn product(&self) -> &'static str;
 
-    /// Tells this broker from others of its kind. By default it has no names, so only its kind is compared. A broker that wraps
-    /// another should forward this call, like every other that has a default.
+    /// Tells this broker from others of its kind. By default it has no names, so only its kind is compared.
     fn identity(&self) -> BrokerIdentity {
         BrokerIdentity::new(self.product(), Vec::new())
     }
@@ -92,7 +89,6 @@ pub trait Broker: Send + Sync {
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
 
     /// Like [`source`](Self::source), which it calls by default, but passes the messages that it finds deleted unread to `recorder`.
-    /// A broker that wraps another should forward this call.
     ///
     /// The consumer's position is the only evidence of a loss, so the source moves it past one only after the recorder has returned.
     /// If the source ends first, it cancels that call, and the next source finds the loss again.
@@ -130,16 +126,11 @@ pub trait Broker: Send + Sync {
         None
     }
 
-    /// Returns the copy that retries or replays a message. This is the name for callers: a broker implements [`again`](Self::again).
-    fn retry_copy(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.again(subscription, message, after)
-    }
-
-    /// Returns the dead-letter destination of this subscription's consumer. The default is a placeholder, which
-    /// [`check_failure_storage`] refuses.
+    /// Returns the dead-letter destination of this subscription's consumer. It is used only if the broker
+    /// implements [`again`](Self::again). The default is empty.
     fn dead_letter(&self, subscription: &Subscription) -> Destination {
         let _ = subscription;
-        Destination::new(NO_DEAD_LETTERS)
+        Destination::default()
     }
 
     /// Opens this consumer's dead letters as a source. A dead letter is removed only by acknowledging it; to inspect
@@ -182,7 +173,7 @@ pub trait Broker: Send + Sync {
     }
 
     /// Reports how far all instances together have consumed the source and its retry tiers. By default, it is the
-    /// [`lag`](Self::lag) as a depth. A broker that wraps another should forward this call.
+    /// [`lag`](Self::lag) as a depth.
     ///
     /// # Errors
     /// As [`lag`](Self::lag).
@@ -240,7 +231,7 @@ pub trait Broker: Send + Sync {
         Err(ConfigError::Invalid { what: "the start position", reason }.into())
     }
 
-    /// Returns what closes this broker before a move to another. Default: `None`. A broker that wraps another should forward this call.
+    /// Returns what closes this broker before a move to another. Default: `None`.
     fn handover(&self) -> Option<&dyn Handover> {
         None
     }
@@ -249,9 +240,14 @@ pub trait Broker: Send + Sync {
 /// Checks that a broker can keep the retries and dead letters that a subscription leaves to it. A consumer calls this at startup.
 ///
 /// # Errors
-/// [`ConfigError::Invalid`] if the subscription has failures at the broker, and that does not implement [`Broker::dead_letter`].
+/// [`ConfigError::Invalid`] if the subscription has failures at the broker, and that does not implement [`Broker::again`].
 pub fn check_failure_storage(broker: &dyn Broker, subscription: &Subscription) -> Result<(), ConfigError> {
-    if !subscription.has_failures_at_broker() || broker.dead_letter(subscription).name != NO_DEAD_LETTERS {
+    if !subscription.has_failures_at_broker() {
+        return Ok(());
+    }
+    // The contract requires a broker that keeps failures to address every replay.
+    let can_replay = broker.again(subscription, Message::default(), Duration::ZERO).is_some();
+    if can_replay {
         return Ok(());
     }
     let reason = format!(
@@ -298,49 +294,53 @@ pub struct Finding {
     pub place: String,
     /// The problem and its effect on messages.
     pub what: String,
-    /// The earlier name of [`fix`](Self::fix).
-    pub mend: String,
+    fix: String,
 }
 
 impl Finding {
     /// Creates a finding with [`Severity::Refuse`].
     #[must_use]
-    pub fn refuse(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self::new(Severity::Refuse, Concern::Loss, [place.into(), what.into(), mend.into()])
+    pub fn refuse(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Severity::Refuse, Concern::Loss, place.into(), what.into(), fix.into())
     }
 
     /// Creates a finding with [`Severity::Unseen`].
     #[must_use]
-    pub fn unseen(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self::new(Severity::Unseen, Concern::Unchecked, [place.into(), what.into(), mend.into()])
+    pub fn unseen(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Severity::Unseen, Concern::Unchecked, place.into(), what.into(), fix.into())
     }
 
     /// Creates a finding with [`Severity::Warn`].
     #[must_use]
-    pub fn warn(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self::new(Severity::Warn, Concern::Disruption, [place.into(), what.into(), mend.into()])
+    pub fn warn(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Severity::Warn, Concern::Disruption, place.into(), what.into(), fix.into())
     }
 
     /// Creates a finding with [`Severity::Warn`] for a setting that can lose messages.
     #[must_use]
-    pub fn risk(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { concern: Concern::Loss, ..Self::warn(place, what, mend) }
+    pub fn risk(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { concern: Concern::Loss, ..Self::warn(place, what, fix) }
     }
 
     /// Creates a finding with [`Severity::Warn`] for a setting that could not be checked.
     #[must_use]
-    pub fn unchecked(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
-        Self { concern: Concern::Unchecked, ..Self::warn(place, what, mend) }
+    pub fn unchecked(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { concern: Concern::Unchecked, ..Self::warn(place, what, fix) }
     }
 
     /// Returns the suggested fix.
     #[must_use]
     pub fn fix(&self) -> &str {
-        &self.mend
+        &self.fix
     }
 
-    fn new(severity: Severity, concern: Concern, [place, what, mend]: [String; 3]) -> Self {
-        Self { severity, concern, place, what, mend }
+    /// Replaces the suggested fix.
+    pub fn set_fix(&mut self, fix: String) {
+        self.fix = fix;
+    }
+
+    const fn new(severity: Severity, concern: Concern, place: String, what: String, fix: String) -> Self {
+        Self { severity, concern, place, what, fix }
     }
 
     /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat.
@@ -377,7 +377,7 @@ impl Finding {
 
 impl std::fmt::Display for Finding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {} ({})", self.place, self.what, self.mend)
+        write!(f, "{}: {} ({})", self.place, self.what, self.fix)
     }
 }
 

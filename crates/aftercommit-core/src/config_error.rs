@@ -17,14 +17,14 @@ pub enum ConfigError {
         what: &'static str,
     },
     /// The value exceeds its limit.
-    #[error("{what} is {found}, but the maximum is {most}")]
+    #[error("{what} is {found}, but the maximum is {max}")]
     TooLarge {
         /// The setting.
         what: &'static str,
         /// The given value.
         found: usize,
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// The value is smaller than another setting requires.
     #[error("{what} is {found}, but {because} needs at least {least}")]

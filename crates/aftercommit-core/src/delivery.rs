@@ -127,17 +127,6 @@ impl Delivery {
         self.acker.give_back(when).await
     }
 
-    /// The earlier name of [`release`](Self::release).
-    ///
-    /// # Errors
-    /// As that method.
-    ///
-    /// # Cancel safety
-    /// As that method.
-    pub async fn give_back(self, when: Redelivery) -> Result<Settled, SettleError> {
-        self.release(when).await
-    }
-
     /// Returns the acker, for decorators and for code that may acknowledge.
     #[must_use]
     pub fn into_acker(self) -> Box<dyn Acker> {

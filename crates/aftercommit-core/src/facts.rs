@@ -120,7 +120,7 @@ pub struct RelayHeartbeat {
     pub conditions: Vec<Condition>,
     /// Whether it has shut down.
     pub has_stopped: bool,
-    /// Which events it publishes, and where. `None` for a relay of a release that does not record it.
+    /// Which events it publishes, and where. `None` if the stored heartbeat lacks it.
     pub target: Option<RelayTarget>,
 }
 

@@ -1,6 +1,9 @@
 //! Health status of components.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The health status of one component. Clones share the status, and reading it never waits for I/O.
 #[derive(Clone, Debug)]
@@ -8,6 +11,10 @@ pub struct Signal {
     part: &'static str,
     down: Arc<Mutex<Option<String>>>,
 }
+
+// The status is replaced as a whole, so a panic cannot leave it half written.
+impl UnwindSafe for Signal {}
+impl RefUnwindSafe for Signal {}
 
 impl Signal {
     /// Creates a signal that is down for the given reason.
@@ -47,11 +54,11 @@ impl Signal {
     /// Returns why the component is unhealthy, or `None` if it is healthy.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
-        self.down.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.down.lock().clone()
     }
 
     fn write(&self, state: Option<String>) {
-        *self.down.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.down.lock() = state;
     }
 }
 

@@ -36,7 +36,7 @@ impl ConsumerName {
             return Err(ConfigError::Empty { what: WHAT });
         }
         if name.len() > MAX_CONSUMER_NAME {
-            return Err(ConfigError::TooLarge { what: WHAT, found: name.len(), most: MAX_CONSUMER_NAME });
+            return Err(ConfigError::TooLarge { what: WHAT, found: name.len(), max: MAX_CONSUMER_NAME });
         }
         if name.chars().any(char::is_control) {
             return Err(ConfigError::Invalid { what: WHAT, reason: "it has a control character".into() });
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(stored(b"\xff\xfe").as_deref(), Ok("hex:fffe"));
         assert_eq!(stored("\u{1}é".as_bytes()).as_deref(), Ok("\u{1}é"), "text keeps its form");
         assert!(stored(&[0xff; 125]).is_ok());
-        assert_eq!(stored(&[0xff; 126]), Err(IdError::TooLong { found: 126, most: 125 }));
+        assert_eq!(stored(&[0xff; 126]), Err(IdError::TooLong { found: 126, max: 125 }));
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
         assert!(MessageId::new("a".repeat(255)).is_ok());
         assert_eq!(
             MessageId::new("é".repeat(128)),
-            Err(IdError::TooLong { found: 256, most: MAX_MESSAGE_ID })
+            Err(IdError::TooLong { found: 256, max: MAX_MESSAGE_ID })
         );
         assert_eq!(MessageId::new("   "), Err(IdError::Missing));
         assert_eq!(MessageId::new("a\0b"), Err(IdError::Nul));

@@ -67,6 +67,9 @@ pub mod sqlite;
 pub mod subscription;
 pub mod target;
 mod text;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod tls;
 pub mod trace;
 pub mod waiting;
 

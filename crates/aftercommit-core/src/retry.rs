@@ -75,12 +75,6 @@ impl RetryPolicy {
         self
     }
 
-    /// The earlier name of [`with_max_local_delay`](Self::with_max_local_delay).
-    #[must_use]
-    pub const fn with_held(self, longest: Duration) -> Self {
-        self.with_max_local_delay(longest)
-    }
-
     /// Sets how often the process may die while handling a message before the message is dead-lettered. Default: 3. The
     /// first delivery is not counted, because the message is not yet suspect.
     ///
@@ -92,14 +86,6 @@ impl RetryPolicy {
         }
         self.starts = starts;
         Ok(self)
-    }
-
-    /// The earlier name of [`with_crash_limit`](Self::with_crash_limit).
-    ///
-    /// # Errors
-    /// As that method.
-    pub fn with_starts(self, starts: u32) -> Result<Self, ConfigError> {
-        self.with_crash_limit(starts)
     }
 
     /// Preserves key order across retries.

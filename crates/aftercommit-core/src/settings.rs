@@ -12,7 +12,7 @@ use crate::subscription::ConfigError;
 pub const ENCODING_ADVICE: &str =
     "in the user name and password, / is written %2F, @ is %40, : is %3A, # is %23, ? is %3F, % is %25";
 
-/// Checks that a duration is between `least` and `most` milliseconds, inclusive.
+/// Checks that a duration is between `least` and `max` milliseconds, inclusive.
 ///
 /// # Errors
 /// [`ConfigError`] if it is zero or out of range.
@@ -20,7 +20,7 @@ pub fn between(
     duration: Duration,
     what: &'static str,
     least: usize,
-    most: usize,
+    max: usize,
 ) -> Result<Duration, ConfigError> {
     let found = usize::try_from(duration.as_millis()).unwrap_or(usize::MAX);
     if found == 0 {
@@ -29,18 +29,18 @@ pub fn between(
     if found < least {
         return Err(ConfigError::TooSmall { what, found, least, because: "the client library" });
     }
-    self::most(found, what, most)?;
+    at_most(found, what, max)?;
     Ok(duration)
 }
 
-/// Checks that a number is between 1 and `most`, inclusive.
+/// Checks that a number is between 1 and `max`, inclusive.
 ///
 /// # Errors
 /// [`ConfigError`] if it is zero or too large.
-pub const fn most(found: usize, what: &'static str, most: usize) -> Result<usize, ConfigError> {
+pub const fn at_most(found: usize, what: &'static str, max: usize) -> Result<usize, ConfigError> {
     match found {
         0 => Err(ConfigError::Zero { what }),
-        found if found > most => Err(ConfigError::TooLarge { what, found, most }),
+        found if found > max => Err(ConfigError::TooLarge { what, found, max }),
         _ => Ok(found),
     }
 }

@@ -45,7 +45,10 @@ pub(crate) fn decide(
         429 => Failure::transient(reason).with_source(Throttled::default()),
         _ => Failure::transient(reason),
     };
-    Err(retry_after(&response).into_iter().fold(failure, Failure::retry_after))
+    if let Some(delay) = retry_after(&response) {
+        return Err(failure.retry_after(delay));
+    }
+    Err(failure)
 }
 
 pub(crate) fn not_connected(target: &str, error: &(dyn std::error::Error + 'static)) -> Failure {

@@ -9,7 +9,6 @@ pub(crate) type Transport = hyper_rustls::HttpsConnector<HttpConnector>;
 pub(crate) type Transport = HttpConnector;
 
 #[cfg(feature = "tls")]
-#[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
 pub(crate) fn over(tcp: HttpConnector, uses_tls: bool) -> Result<Transport, ConfigError> {
     let invalid = |reason| ConfigError::Invalid { what: "the TLS configuration", reason };
     let mut roots = rustls::RootCertStore::empty();
@@ -21,8 +20,7 @@ pub(crate) fn over(tcp: HttpConnector, uses_tls: bool) -> Result<Transport, Conf
             return Err(invalid(reason.to_owned()));
         }
     }
-    let builder =
-        rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = rustls::ClientConfig::builder_with_provider(aftercommit_core::tls::provider());
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| invalid(error.to_string()))?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();

@@ -107,9 +107,6 @@ pub struct InboxFilter {
     pub newer_than: Option<Duration>,
 }
 
-/// The earlier name of [`InboxFilter`].
-pub use self::InboxFilter as Filter;
-
 /// The stored state of one message for one consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -141,9 +138,6 @@ pub struct InboxEntry {
     /// The last error.
     pub last_error: Option<String>,
 }
-
-/// The earlier name of [`InboxEntry`].
-pub use self::InboxEntry as Entry;
 
 impl InboxEntry {
     /// Whether its last failure made it a dead letter, which resets the counters and keeps the error.

@@ -74,9 +74,6 @@ pub struct AuditFilter {
     pub message_id: Option<String>,
 }
 
-/// The earlier name of [`AuditFilter`].
-pub use self::AuditFilter as Filter;
-
 /// Who changes what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -132,9 +129,6 @@ pub struct AuditEntry {
     #[serde(serialize_with = "serialize_time")]
     pub updated_at: Option<OffsetDateTime>,
 }
-
-/// The earlier name of [`AuditEntry`].
-pub use self::AuditEntry as Entry;
 
 /// The status of a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

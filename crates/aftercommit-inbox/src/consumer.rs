@@ -328,12 +328,6 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// The earlier name of [`shutdown_timeout`](Self::shutdown_timeout).
-    #[must_use]
-    pub const fn shutdown_within(self, time: Duration) -> Self {
-        self.shutdown_timeout(time)
-    }
-
     /// How often the broker's topology is checked while running. A problem is checked again after at most 5 s. Default: 60 s.
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
@@ -406,12 +400,6 @@ impl<S: InboxStore> Consumer<S> {
     pub fn on_dead_letter(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_dead_letter = Some(Arc::new(callback));
         self
-    }
-
-    /// The earlier name of [`on_dead_letter`](Self::on_dead_letter).
-    #[must_use]
-    pub fn on_parked(self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
-        self.on_dead_letter(callback)
     }
 
     /// Whether it is in [lease mode](Self::leased).

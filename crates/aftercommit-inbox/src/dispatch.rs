@@ -1,13 +1,13 @@
 //! Shares the [`Scheduler`] between tasks: supplies the time, and wakes the lanes.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Delivery;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::panic::lock;
 use crate::scheduler::{Scheduler, Take};
 
 pub(crate) struct Dispatch {
@@ -44,7 +44,7 @@ impl Dispatch {
 
     /// For queries, and for events that need no time and make no message runnable.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Scheduler> {
-        lock(&self.scheduler)
+        self.scheduler.lock()
     }
 
     pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) {

@@ -2,11 +2,12 @@
 
 pub(crate) mod gate;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Signal;
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use parking_lot::{Mutex, MutexGuard};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 use crate::control::PauseRequests;
 use crate::dispatch::Dispatch;
 use crate::environment;
-use crate::panic::lock;
 use crate::scheduler::holds::HeldBehind;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
@@ -22,6 +22,10 @@ use crate::scheduler::holds::HeldBehind;
 /// With several subscriptions, it is ready or alive if all are, and each reason starts with its consumer and source.
 #[derive(Clone, Debug)]
 pub struct Health(pub(crate) Vec<SubscriptionHealth>);
+
+// No application code runs while the status is locked, so a caller's panic cannot leave it half written.
+impl std::panic::UnwindSafe for Health {}
+impl std::panic::RefUnwindSafe for Health {}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SubscriptionHealth {
@@ -59,9 +63,6 @@ pub(crate) struct RunHealth {
     pub(crate) lanes: Vec<Busy>,
     pub(crate) dispatch: Option<Arc<Dispatch>>,
 }
-
-/// The earlier name of [`HealthIssue`].
-pub use self::HealthIssue as Complaint;
 
 /// One reason that a consumer is not ready or not alive. It displays as `part: reason`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +150,7 @@ impl SubscriptionHealth {
     }
 
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
-        lock(&self.status)
+        self.status.lock()
     }
 
     pub(crate) fn record_error(&self, error: &str) {
@@ -206,11 +207,11 @@ impl Busy {
 
     /// Records progress, which restarts the stuck-lane timer.
     pub(crate) fn touch(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     fn busy_for(&self) -> Option<Duration> {
-        lock(&self.0).map(|since| since.elapsed())
+        self.0.lock().map(|since| since.elapsed())
     }
 }
 
@@ -219,7 +220,7 @@ pub(crate) struct BusyGuard(Busy);
 
 impl Drop for BusyGuard {
     fn drop(&mut self) {
-        *lock(&self.0.0) = None;
+        *self.0.0.lock() = None;
     }
 }
 

@@ -22,7 +22,7 @@ use aftercommit_core::{Broker, Subscription};
 pub use browsing::{Browsing, Seen};
 pub use bulk::{Bulk, IfHandled};
 pub use error::LettersError;
-pub use filter::{DeadLetterFilter, Filter};
+pub use filter::DeadLetterFilter;
 pub use letter::Letter;
 pub use objection::Objection;
 pub use reader::End;
@@ -121,24 +121,12 @@ impl DeadLetters {
         self
     }
 
-    /// The earlier name of [`idle_timeout`](Self::idle_timeout).
-    #[must_use]
-    pub const fn silence(self, time: Duration) -> Self {
-        self.idle_timeout(time)
-    }
-
     /// The maximum number of skipped dead letters to hold before the scan stops. Default: 65,535. They stay
     /// unacknowledged until the scan is closed. It also limits how many are read ahead to restore their order.
     #[must_use]
     pub const fn max_skipped(mut self, letters: u16) -> Self {
         self.max_skipped = letters;
         self
-    }
-
-    /// The earlier name of [`max_skipped`](Self::max_skipped).
-    #[must_use]
-    pub const fn look_at(self, letters: u16) -> Self {
-        self.max_skipped(letters)
     }
 
     /// Starts a read-only scan, which removes no dead letter.

@@ -69,7 +69,7 @@ pub use handler::router::Router;
 pub use handler::sequence::{Advance, SequenceStore, Sequenced, sequenced};
 pub use handler::typed::{Typed, TypedWith, typed, typed_with};
 pub use handler::{BatchFn, BatchHandler, Handled, Handler, HandlerFn, batch_fn, handler_fn};
-pub use health::{Complaint, Health, HealthIssue};
+pub use health::{Health, HealthIssue};
 pub use lease::{Lease, LeaseHandler, LeaseRouter, LeaseStore, lease_fn, leased};
 pub use letters::DeadLetters;
 pub use metrics::name as metric;

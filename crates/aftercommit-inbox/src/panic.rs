@@ -1,12 +1,6 @@
-//! Describes the panics of application code, and keeps one from spreading through a mutex.
+//! Catches and describes the panics of application code.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks a mutex, even if it is poisoned.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The error is the message of a panic.
 pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {

@@ -203,10 +203,10 @@ impl Settings {
         Ok(Sizes { lanes, prefetch })
     }
 
-    pub(crate) fn transactional_lanes(&self, most: usize) -> Result<usize, ConfigError> {
-        match self.lanes.unwrap_or_else(|| most.min(DEFAULT_LANES)) {
-            found if found > most => {
-                Err(ConfigError::TooLarge { what: "lanes (limited to the pool size less two)", found, most })
+    pub(crate) fn transactional_lanes(&self, max: usize) -> Result<usize, ConfigError> {
+        match self.lanes.unwrap_or_else(|| max.min(DEFAULT_LANES)) {
+            found if found > max => {
+                Err(ConfigError::TooLarge { what: "lanes (limited to the pool size less two)", found, max })
             }
             lanes => Ok(lanes),
         }
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(batched.sizes(8, None), Ok(Sizes { lanes: 4, prefetch: 600 }));
         assert_eq!(settings.sizes(8, Some(30)), Ok(Sizes { lanes: 3, prefetch: 30 }));
         assert!(matches!(settings.sizes(8, Some(29)), Err(ConfigError::TooSmall { least: 30, .. })));
-        assert!(matches!(settings.sizes(2, None), Err(ConfigError::TooLarge { most: 2, .. })));
+        assert!(matches!(settings.sizes(2, None), Err(ConfigError::TooLarge { max: 2, .. })));
     }
 
     #[test]

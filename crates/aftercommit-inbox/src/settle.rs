@@ -5,7 +5,7 @@
 pub(crate) mod action;
 pub(crate) mod parked;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::Detail;
@@ -14,6 +14,7 @@ use aftercommit_core::{
     Receipt, Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain, inert, trace,
 };
 use futures_util::future::{BoxFuture, join_all, poll_immediate};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -26,7 +27,6 @@ use crate::evidence::{Evidence, EvidenceKind, settle};
 use crate::health::gate::{Gate, Paused};
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
-use crate::panic::lock;
 
 /// How long [`Settler::submit_soon`] collects settlements.
 const LINGER: Duration = Duration::from_millis(8);
@@ -125,12 +125,12 @@ impl Settler {
     /// Like [`submit`](Self::submit), together with whatever follows within [`LINGER`]. A burst of acknowledgements costs
     /// the client and the broker far less than single ones.
     pub(crate) fn submit_soon(self: &Arc<Self>, mut actions: Vec<(Delivery, Action)>) {
-        let mut lingering = lock(&self.lingering);
+        let mut lingering = self.lingering.lock();
         if lingering.is_empty() {
             let settler = Arc::clone(self);
             environment::spawn_tracked(&self.tasks, async move {
                 tokio::time::sleep(LINGER).await;
-                let actions = std::mem::take(&mut *lock(&settler.lingering));
+                let actions = std::mem::take(&mut *settler.lingering.lock());
                 settler.submit(actions);
             });
         }
@@ -223,7 +223,7 @@ impl Settler {
     async fn move_to_tier(&self, delivery: Delivery, mut diagnostics: Diagnostics, delay: Duration) {
         let Dependencies { broker, subscription, .. } = &self.deps;
         let copy = |diagnostics: &Diagnostics, delivery: &Delivery| {
-            broker.retry_copy(subscription, diagnostics.mark(&delivery.message), delay)
+            broker.again(subscription, diagnostics.mark(&delivery.message), delay)
         };
         if let Some((delivery, receipt)) =
             self.publish(delivery, &mut diagnostics, &self.tier_gate, Some(delay), copy).await

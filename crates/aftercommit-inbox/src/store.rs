@@ -6,12 +6,13 @@ mod into_inbox;
 use std::any::Any;
 use std::collections::HashSet;
 use std::error::Error;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 use self::erased::AnySession;

@@ -9,7 +9,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::settings::{between, most};
+use aftercommit_core::settings::{at_most, between};
 use aftercommit_core::{ConfigError, Secret};
 
 use oauth::Tokens;
@@ -272,7 +272,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Zero`].
     pub fn with_run_ahead(mut self, messages: usize) -> Result<Self, ConfigError> {
-        self.run_ahead = most(messages, "the run-ahead limit", usize::MAX)?;
+        self.run_ahead = at_most(messages, "the run-ahead limit", usize::MAX)?;
         Ok(self)
     }
 
@@ -283,7 +283,7 @@ impl Config {
     /// [`ConfigError`] below 1 KiB, or at 2 GiB and above.
     pub fn with_fetch_buffer(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the fetch buffer in KiB";
-        most(bytes / 1024, WHAT, 2_097_151)?;
+        at_most(bytes / 1024, WHAT, 2_097_151)?;
         self.fetch_buffer = bytes;
         Ok(self)
     }
@@ -308,7 +308,7 @@ impl Config {
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the maximum message size in bytes";
         const LEAST: usize = 1000;
-        self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
+        self.max_message_size = match at_most(bytes, WHAT, 1_000_000_000)? {
             found if found < LEAST => {
                 let because = "the client library";
                 return Err(ConfigError::TooSmall { what: WHAT, found, least: LEAST, because });
@@ -373,8 +373,8 @@ impl Config {
 
 fn count(number: u32, what: &'static str, limit: usize) -> Result<i32, ConfigError> {
     let found = usize::try_from(number).unwrap_or(usize::MAX);
-    most(found, what, limit)?;
-    i32::try_from(number).map_err(|_| ConfigError::TooLarge { what, found, most: limit })
+    at_most(found, what, limit)?;
+    i32::try_from(number).map_err(|_| ConfigError::TooLarge { what, found, max: limit })
 }
 
 fn check_timeouts(config: &Config) -> Result<(), ConfigError> {

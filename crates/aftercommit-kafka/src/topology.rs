@@ -73,12 +73,12 @@ pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError
     let dead = dead_letter_topic(subscription);
     if subscription.has_failures_at_broker() && dead.len() > MAX_NAME_LEN {
         let what = "the length of the dead-letter topic name";
-        return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());
+        return Err(ConfigError::TooLarge { what, found: dead.len(), max: MAX_NAME_LEN }.into());
     }
     let longest = retries(subscription).into_iter().map(|retry| retry.topic.len()).max();
     if let Some(found) = longest.filter(|length| *length > MAX_NAME_LEN) {
         let what = "the length of the longest retry topic name";
-        return Err(ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into());
+        return Err(ConfigError::TooLarge { what, found, max: MAX_NAME_LEN }.into());
     }
     if !subscription.bindings.is_empty() {
         let reason = "Kafka has no routes; remove the binding and publish to the topic directly".to_owned();

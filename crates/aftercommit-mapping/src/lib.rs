@@ -205,7 +205,7 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
             Id::Library(source) => {
                 return match IdPolicy::new(source.clone()).resolve(message) {
                     Ok(Resolved::Own(id)) => Ok(id),
-                    Ok(Resolved::MakeUp) => Err("no message id".to_owned()),
+                    Ok(Resolved::Generate) => Err("no message id".to_owned()),
                     Err(error) => Err(error.to_string()),
                 };
             }

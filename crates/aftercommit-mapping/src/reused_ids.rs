@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Mutex, PoisonError};
 
 use aftercommit::core::{MessageId, inert};
 use aftercommit_diagnostics::command;
+use parking_lot::Mutex;
 
 /// How many ids are remembered at least, and half as many as at most.
 const WINDOW: usize = 28_000;
@@ -47,8 +47,7 @@ impl ReusedIds {
 
     /// Returns the number of reused ids if this is a new one.
     fn record(&self, id: u64, content: u64) -> Option<u64> {
-        let State { newer, older, reported } =
-            &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { newer, older, reported } = &mut *self.state.lock();
         if newer.len() >= WINDOW {
             std::mem::swap(newer, older);
             newer.clear();
@@ -74,7 +73,7 @@ mod tests {
         let last = 3 * WINDOW as u64;
         (2..=last).for_each(|id| assert_eq!(ids.record(id, 0), None));
         assert_eq!(ids.record(last - WINDOW as u64 + 1, 7), Some(2));
-        let state = ids.state.lock().unwrap();
+        let state = ids.state.lock();
         assert!(state.newer.len() + state.older.len() <= 2 * WINDOW);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde_json::Value;
 
 use crate::json::object::{Object, WHITESPACE};
@@ -201,14 +202,15 @@ impl Schemas {
         if let [(_, schema), (name, _)] = &object.members[..]
             && name == "payload"
         {
-            self.get(schema);
+            // Caches the schema for the next message.
+            let _ = self.get(schema);
         }
         Ok(object)
     }
 
     /// The cached schema with which a text starts, and the rest of the text. Nothing is parsed.
     fn strip_cached<'a>(&self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
-        let cache = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let cache = self.0.read();
         // No JSON object is a prefix of another, so only the preceding entry can be one of this text.
         let (known, schema) =
             cache.by_text.range::<str, _>((Bound::Unbounded, Bound::Included(text))).next_back()?;
@@ -216,6 +218,7 @@ impl Schemas {
     }
 
     /// `None` unless the text is a JSON object.
+    #[must_use]
     pub fn get(&self, text: &str) -> Option<Arc<Schema>> {
         if !text.starts_with('{') {
             return None;
@@ -224,7 +227,7 @@ impl Schemas {
             return Some(schema);
         }
         let schema = Schema::new(&serde_json::from_str(text).ok()?);
-        let mut cache = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.write();
         if cache.bytes > MAX_CACHED_BYTES {
             *cache = Cache::default();
         }
@@ -248,6 +251,6 @@ mod tests {
         }
         schemas.get(&format!(r#"{{"doc":"{}"}}"#, "x".repeat(MAX_CACHED_BYTES))).unwrap();
         schemas.get(r#"{"type":"bytes"}"#).unwrap();
-        assert_eq!(schemas.0.read().unwrap().by_text.len(), 1);
+        assert_eq!(schemas.0.read().by_text.len(), 1);
     }
 }

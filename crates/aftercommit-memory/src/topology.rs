@@ -131,7 +131,7 @@ impl State {
                 Some(Some(limit))
                     if limit.overflow == Overflow::DropOldest && !self.is(Broken::CheckBlindToLimit) =>
                 {
-                    let what = format!("the queue drops its oldest message above {} messages", limit.most);
+                    let what = format!("the queue drops its oldest message above {} messages", limit.max);
                     findings.push(Finding::refuse(name, what, "make it refuse new messages instead"));
                 }
                 None | Some(_) => {}

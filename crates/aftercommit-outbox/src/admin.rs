@@ -20,9 +20,9 @@ use time::OffsetDateTime;
 /// Every method is atomic if cancelled.
 #[async_trait]
 pub trait OutboxAdmin: Send + Sync {
-    /// Lists up to `most` events without their messages: failed ones in insertion order, then the rest by due time.
+    /// Lists up to `limit` events without their messages: failed ones in insertion order, then the rest by due time.
     /// Published events, if requested, come newest first.
-    async fn list(&self, filter: &OutboxFilter, most: usize) -> Result<Vec<OutboxEntry>, StoreError>;
+    async fn list(&self, filter: &OutboxFilter, limit: usize) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Like [`list`](Self::list), with the newest events of each status first: failed ones by position, and pending ones by due
     /// time. It omits the events from position `before` on, which continues a list of failed ones. The default reads all matches.
@@ -30,23 +30,23 @@ pub trait OutboxAdmin: Send + Sync {
         &self,
         filter: &OutboxFilter,
         before: Option<i64>,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError> {
         let mut entries = self.list(filter, usize::MAX).await?;
         if filter.status != Some(Status::Published) {
             entries.reverse();
         }
-        Ok(entries.into_iter().filter(|it| before.is_none_or(|end| it.position < end)).take(most).collect())
+        Ok(entries.into_iter().filter(|it| before.is_none_or(|end| it.position < end)).take(limit).collect())
     }
 
-    /// Lists up to `most` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
+    /// Lists up to `limit` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
     /// [`next_attempt_at`](OutboxEntry::next_attempt_at). The other methods see them only once they are due. Default: none.
     async fn list_scheduled(
         &self,
         filter: &OutboxFilter,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<OutboxEntry>, StoreError> {
-        let _ = (filter, most);
+        let _ = (filter, limit);
         Ok(Vec::new())
     }
 
@@ -127,9 +127,6 @@ pub struct OutboxFilter {
     pub newer_than: Option<Duration>,
 }
 
-/// The earlier name of [`OutboxFilter`].
-pub use self::OutboxFilter as Filter;
-
 /// The events that one call changes. Keep batches small so that locks are short, and start each after the last
 /// [`position`](OutboxEntry::position) of the one before, so that an event that fails again is not revisited.
 #[derive(Clone, Debug)]
@@ -139,16 +136,16 @@ pub struct Batch {
     /// Selects only events after this position; 0 for the first batch.
     pub after: i64,
     /// The maximum number of events.
-    pub most: usize,
+    pub limit: usize,
     /// Returns the selected events without changing them.
     pub dry_run: bool,
 }
 
 impl Batch {
-    /// Creates a first batch of up to `most` events.
+    /// Creates a first batch of up to `limit` events.
     #[must_use]
-    pub const fn new(filter: OutboxFilter, most: usize) -> Self {
-        Self { filter, after: 0, most, dry_run: false }
+    pub const fn new(filter: OutboxFilter, limit: usize) -> Self {
+        Self { filter, after: 0, limit, dry_run: false }
     }
 }
 
@@ -227,9 +224,6 @@ pub struct OutboxEntry {
     /// Its position in insertion order.
     pub position: i64,
 }
-
-/// The earlier name of [`OutboxEntry`].
-pub use self::OutboxEntry as Entry;
 
 impl OutboxEntry {
     /// Creates an entry with all other fields empty or zero.

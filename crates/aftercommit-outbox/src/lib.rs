@@ -36,5 +36,5 @@ pub use relay::health::Health;
 pub use relay::running::{Running, WakeHandle};
 pub use store::{
     Backlog, Cancellation, ClaimRequest, Claimed, Destinations, HasOutbox, OutboxStore, Place, Token, Unsent,
-    Verdict, Wanted,
+    Verdict,
 };

@@ -192,12 +192,6 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// The earlier name of [`shutdown_timeout`](Self::shutdown_timeout).
-    #[must_use]
-    pub const fn shutdown_within(self, time: Duration) -> Self {
-        self.shutdown_timeout(time)
-    }
-
     /// Requires that events reach this consumer, since a confirmation proves only that some queue has an event.
     ///
     /// Its queue and bindings are checked at startup, [periodically](Self::check_every) and at shutdown. Until they are verified,
@@ -210,12 +204,6 @@ impl<S: OutboxStore> Relay<S> {
     pub fn require_route(mut self, consumer: Subscription) -> Self {
         self.consumers.push(consumer);
         self
-    }
-
-    /// The earlier name of [`require_route`](Self::require_route).
-    #[must_use]
-    pub fn reaching(self, consumer: Subscription) -> Self {
-        self.require_route(consumer)
     }
 
     /// Declares that the events for this exchange or topic need no subscriber. One that the broker reports as unroutable is

@@ -47,12 +47,12 @@ pub trait RouteStore: Send + Sync {
     /// lease, and are resent when it expires.
     async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError>;
 
-    /// Makes up to `most` events that were published within these times pending, oldest first and in their former place among the
-    /// due events. Returns how many it found; less than `most` means that none remains.
+    /// Makes up to `limit` events that were published within these times pending, oldest first and in their former place among the
+    /// due events. Returns how many it found; less than `limit` means that none remains.
     async fn republish(
         &self,
         published: RangeInclusive<OffsetDateTime>,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError>;
 
     /// Like [`OutboxStore::prune`](crate::OutboxStore::prune), but deletes only events that were published before `time`.
@@ -60,7 +60,7 @@ pub trait RouteStore: Send + Sync {
         &self,
         time: OffsetDateTime,
         age: Duration,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError>;
 }
 

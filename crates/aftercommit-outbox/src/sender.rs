@@ -14,12 +14,13 @@ mod publish;
 mod stalled;
 pub(crate) mod unroutable;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
 use aftercommit_core::{Publisher, Signal};
 use metrics::Counter;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
@@ -246,11 +247,11 @@ impl Sender {
     }
 
     fn unanswered_at(&self) -> MutexGuard<'_, Instant> {
-        self.unanswered_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unanswered_at.lock()
     }
 
     fn isolation(&self) -> MutexGuard<'_, IsolationState> {
-        self.isolation.lock().unwrap_or_else(PoisonError::into_inner)
+        self.isolation.lock()
     }
 }
 
@@ -288,7 +289,7 @@ mod tests {
     impl Publisher for Slow {
         async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
             let id = message.message.id.as_deref().unwrap_or_default();
-            self.received.lock().unwrap().push(String::from_utf8_lossy(id).into_owned());
+            self.received.lock().push(String::from_utf8_lossy(id).into_owned());
             let waiting = self.waiting.fetch_add(1, Ordering::Relaxed) + 1;
             self.max_waiting.fetch_max(waiting, Ordering::Relaxed);
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -316,7 +317,7 @@ mod tests {
         let (events, run) = run(1000);
         let outcomes = publish_all(&sender, &events, &run, LEASE).await;
         assert_eq!(outcomes.len(), 1000);
-        let received = slow.received.lock().unwrap();
+        let received = slow.received.lock();
         assert!(received.iter().eq(events.iter().map(|event| &event.id)), "{received:?}");
     }
 

@@ -161,9 +161,9 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Releases the unpublished events that `token` still holds according to their verdicts, and returns their number.
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError>;
 
-    /// Deletes up to `most` events published more than `age` ago, and returns their number. Relays may prune
+    /// Deletes up to `limit` events published more than `age` ago, and returns their number. Relays may prune
     /// concurrently.
-    async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError>;
+    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError>;
 
     /// Measures the unpublished events.
     async fn backlog(&self) -> Result<Backlog, StoreError>;
@@ -229,15 +229,12 @@ pub enum Cancellation {
     NotFound,
 }
 
-/// The earlier name of [`ClaimRequest`].
-pub use self::ClaimRequest as Wanted;
-
 /// Selects which due events a claim takes. Events directly behind a selected one in its aggregate come with it.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClaimRequest<'a> {
     /// The maximum number of events.
-    pub most: usize,
+    pub limit: usize,
     /// The claim stops once its payloads total this many bytes. The first event is returned whatever its size.
     pub bytes: usize,
     /// The publish order per destination.
@@ -256,11 +253,11 @@ pub struct ClaimRequest<'a> {
 const BYTES: usize = 8 << 20;
 
 impl<'a> ClaimRequest<'a> {
-    /// Selects up to `most` due events or 8 MiB of payloads, for any destination.
+    /// Selects up to `limit` due events or 8 MiB of payloads, for any destination.
     #[must_use]
-    pub const fn new(most: usize, orders: &'a Orders) -> Self {
+    pub const fn new(limit: usize, orders: &'a Orders) -> Self {
         Self {
-            most,
+            limit,
             bytes: BYTES,
             orders,
             destinations: Destinations::Except(&[]),
@@ -273,7 +270,7 @@ impl<'a> ClaimRequest<'a> {
     /// Whether these events reach one of the limits.
     pub(crate) fn is_reached_by(&self, events: &[Claimed]) -> bool {
         let sizes = events.iter().filter_map(|event| Some(event.message.body.as_ref()?.len()));
-        events.len() >= self.most || sizes.sum::<usize>() >= self.bytes
+        events.len() >= self.limit || sizes.sum::<usize>() >= self.bytes
     }
 }
 

@@ -9,10 +9,11 @@ mod session;
 mod subscribers;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::{BrokerError, Destination, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::client;
@@ -96,7 +97,7 @@ impl PulsarPublisher {
     }
 
     fn lane(&self, topic: &Topic) -> Lane {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = self.lanes.lock();
         if let Some(lane) = lanes.get(topic).filter(|lane| !lane.has_ended()) {
             return lane.clone();
         }

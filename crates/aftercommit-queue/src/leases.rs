@@ -1,10 +1,11 @@
 //! Tracks the leases that a source holds.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -52,7 +53,7 @@ impl Leases {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<i64, InFlight>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock()
     }
 
     /// How many more messages may be claimed.

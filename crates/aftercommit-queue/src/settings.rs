@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{between, millis, most, number};
+use aftercommit_core::settings::{at_most, between, millis, number};
 
 /// Validated settings.
 ///
@@ -76,7 +76,7 @@ impl Settings {
 
     /// Up to 512 MiB.
     pub fn set_max_message_size(&mut self, bytes: usize) -> Result<(), ConfigError> {
-        self.max_message_size = most(bytes, "the maximum message size in bytes", 512 << 20)?;
+        self.max_message_size = at_most(bytes, "the maximum message size in bytes", 512 << 20)?;
         Ok(())
     }
 }

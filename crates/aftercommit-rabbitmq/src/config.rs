@@ -180,7 +180,7 @@ impl Config {
         const MAX: usize = u16::MAX as usize;
         match usize::try_from(heartbeat.as_secs()).unwrap_or(usize::MAX) {
             0 => return Err(ConfigError::Zero { what: WHAT }),
-            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, most: MAX }),
+            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, max: MAX }),
             _ => self.heartbeat = heartbeat,
         }
         Ok(self)

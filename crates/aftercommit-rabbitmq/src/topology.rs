@@ -34,7 +34,7 @@ const MAX_NAME_LEN: usize = 255;
 /// Converts a name to an AMQP short string.
 pub(crate) fn name(text: &str, what: &'static str) -> Result<ShortString, BrokerError> {
     short(text, what).map_err(|unsendable| match unsendable {
-        Unsendable::TooLong { found, .. } => ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into(),
+        Unsendable::TooLong { found, .. } => ConfigError::TooLarge { what, found, max: MAX_NAME_LEN }.into(),
         other => ConfigError::Invalid { what, reason: other.to_string() }.into(),
     })
 }

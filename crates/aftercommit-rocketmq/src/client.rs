@@ -7,9 +7,10 @@ pub mod proto;
 mod signature;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::ConfigError;
+use parking_lot::Mutex;
 use tonic::transport::{Certificate, ClientTlsConfig};
 
 use crate::config::Config;
@@ -79,7 +80,7 @@ impl Client {
     }
 
     fn connection(&self, addresses: Vec<String>) -> Arc<Connection> {
-        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         let new = |addresses: &Vec<String>| {
             Arc::new(Connection::new(Arc::clone(&self.config), self.tls.clone(), addresses.clone()))
         };
@@ -88,7 +89,7 @@ impl Client {
 
     /// Makes later requests use new connections, after one that the caller cancelled got no response in time.
     pub(crate) fn reconnect(&self) {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).values().for_each(|it| it.discard());
+        self.connections.lock().values().for_each(|it| it.discard());
     }
 
     /// Verifies the hosts, certificates and access keys, with a request that needs no permission. Cancel safe.

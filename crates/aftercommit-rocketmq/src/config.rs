@@ -193,7 +193,7 @@ impl Config {
     /// # Errors
     /// Fails at 0 and above 1024.
     pub fn with_queues(mut self, queues: usize) -> Result<Self, ConfigError> {
-        self.queues = settings::most(queues, "the number of queues", 1024)?;
+        self.queues = settings::at_most(queues, "the number of queues", 1024)?;
         Ok(self)
     }
 

@@ -16,7 +16,7 @@ pub(crate) fn resource_name(what: &'static str, name: &str) -> Result<String, Co
     }
     let name = name.replace('.', "--");
     if name.len() > MAX_NAME {
-        return Err(ConfigError::TooLarge { what, found: name.len(), most: MAX_NAME });
+        return Err(ConfigError::TooLarge { what, found: name.len(), max: MAX_NAME });
     }
     Ok(name)
 }

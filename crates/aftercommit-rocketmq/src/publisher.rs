@@ -3,8 +3,8 @@
 mod turns;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::ordering_key;
@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use md5::{Digest as _, Md5};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use crate::client::proto::{code, message_type};
@@ -39,7 +40,7 @@ impl RocketMqPublisher {
     }
 
     fn routes(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<Route>)>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.routes.lock()
     }
 
     async fn route(&self, topic: &str) -> Result<Arc<Route>, ClientError> {

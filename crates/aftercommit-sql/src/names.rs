@@ -201,12 +201,12 @@ impl Name {
         &self.0
     }
 
-    fn checked(what: &'static str, name: String, most: usize) -> Result<Self, ConfigError> {
+    fn checked(what: &'static str, name: String, max: usize) -> Result<Self, ConfigError> {
         if name.is_empty() {
             return Err(ConfigError::Empty { what });
         }
-        if name.len() > most {
-            return Err(ConfigError::TooLarge { what, found: name.len(), most });
+        if name.len() > max {
+            return Err(ConfigError::TooLarge { what, found: name.len(), max });
         }
         let starts = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         if !starts || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {

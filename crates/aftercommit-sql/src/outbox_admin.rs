@@ -262,7 +262,7 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
     let lock = if batch.dry_run { "" } else { dialect.for_update_skip_locked };
     let matches = matching(dialect, &batch.filter);
     let after = batch.after;
-    let limit = row_limit(batch.most);
+    let limit = row_limit(batch.limit);
     format!(
         "SELECT event_id FROM {{events}} WHERE {condition} AND {status} AND {matches} AND {position} > {after} \
          ORDER BY {position} LIMIT {limit} {lock}"

@@ -163,8 +163,8 @@ impl<S: WindowStore> Claim<'_, S> {
     async fn scan(&mut self, after: Option<Cursor<S::Time>>) -> Result<Scan<S::Time>, StoreError> {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let claims = if S::WINDOW_HAS_LEASED { 2 } else { 1 };
-        let size = number(self.wanted.most.saturating_mul(claims).saturating_add(WINDOW_MARGIN));
-        let mut window = Window { after, size, min_queues: number(self.wanted.most / EVENTS_PER_QUEUE) };
+        let size = number(self.wanted.limit.saturating_mul(claims).saturating_add(WINDOW_MARGIN));
+        let mut window = Window { after, size, min_queues: number(self.wanted.limit / EVENTS_PER_QUEUE) };
         loop {
             let Found { events, end } =
                 self.store.claim_window(self.token, self.lease, &self.wanted, &window).await?;
@@ -173,7 +173,7 @@ impl<S: WindowStore> Claim<'_, S> {
             let last = events.iter().map(|(cursor, _)| cursor).max().cloned();
             self.add(events);
             let is_out_of_bytes = self.wanted.bytes == 0 && !self.events.is_empty();
-            if self.wanted.most == 0 || is_out_of_bytes {
+            if self.wanted.limit == 0 || is_out_of_bytes {
                 // A queue's events may lie outside the window, on either side.
                 let reached = if end.is_some() { last.min(end) } else { last };
                 return Ok(Scan::Stopped(reached.max(window.after)));
@@ -191,7 +191,7 @@ impl<S: WindowStore> Claim<'_, S> {
 
     fn add(&mut self, events: Vec<(Cursor<S::Time>, Claimed)>) {
         let bytes = events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
-        self.wanted.most = self.wanted.most.saturating_sub(events.len());
+        self.wanted.limit = self.wanted.limit.saturating_sub(events.len());
         self.wanted.bytes = self.wanted.bytes.saturating_sub(bytes);
         // One window usually fills the claim, and an allocator keeps large blocks for a while.
         if self.events.is_empty() {

@@ -27,7 +27,7 @@ pub(crate) trait RouteOutbox: Send + Sync {
         &self,
         time: Option<OffsetDateTime>,
         age: Duration,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError>;
 }
 
@@ -158,7 +158,7 @@ impl RouteStore for RouteTable {
     async fn republish(
         &self,
         published: RangeInclusive<OffsetDateTime>,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError> {
         const CALL: &str = "making published events pending";
         let dialect = self.dialect();
@@ -167,7 +167,7 @@ impl RouteStore for RouteTable {
         let sql = format!(
             "SELECT event_id FROM {{events}} {} WHERE {is_within} ORDER BY published_at LIMIT {}",
             dialect.using("by_publication"),
-            row_limit(most)
+            row_limit(limit)
         );
         let events = self.select(CALL, &sql).await?;
         // `IS TRUE` keeps the planner from reading the whole range for each batch.
@@ -180,8 +180,8 @@ impl RouteStore for RouteTable {
         &self,
         time: OffsetDateTime,
         age: Duration,
-        most: usize,
+        limit: usize,
     ) -> Result<usize, StoreError> {
-        self.0.prune_before(Some(time), age, most).await
+        self.0.prune_before(Some(time), age, limit).await
     }
 }

@@ -139,7 +139,7 @@ impl Scheduler {
                 "SELECT position, coalesce(length(payload), 0), \
                  (SELECT count(*) FROM {{events}} AS e WHERE e.event_id = {{scheduled}}.event_id) \
                  FROM {due} LIMIT {} {for_update_skip_locked}",
-                request.most.min(MAX_EVENTS)
+                request.limit.min(MAX_EVENTS)
             );
             let mut writer = db.writer().await?;
             if writer.write(CALL, &format!("SELECT {lock}"), &[]).await?.iter().any(|row| row.is_true(0)) {

@@ -17,10 +17,10 @@ pub(crate) async fn with_timeout<T>(
 
 /// Accepts from one millisecond to `i32::MAX` milliseconds.
 pub(crate) fn checked(what: &'static str, timeout: Duration) -> Result<Duration, ConfigError> {
-    let most = i32::MAX as usize;
+    let max = i32::MAX as usize;
     match usize::try_from(timeout.as_millis()).unwrap_or(usize::MAX) {
         0 => Err(ConfigError::Zero { what }),
-        found if found > most => Err(ConfigError::TooLarge { what, found, most }),
+        found if found > max => Err(ConfigError::TooLarge { what, found, max }),
         _ => Ok(timeout),
     }
 }

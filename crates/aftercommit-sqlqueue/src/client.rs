@@ -9,10 +9,11 @@ mod write;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use aftercommit_core::BoxFuture;
+use parking_lot::Mutex;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::watch;
 
@@ -46,7 +47,7 @@ impl File {
     }
 
     fn shared(path: PathBuf, busy: Duration) -> Arc<Self> {
-        let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = FILES.lock();
         if let Some(file) = files.get(&path).and_then(Weak::upgrade) {
             return file;
         }

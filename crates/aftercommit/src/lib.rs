@@ -118,7 +118,6 @@
 //! | `sqlx-mysql` | [`sql::MySqlInbox`] and [`sql::MySqlOutbox`] for MySQL and MariaDB, on sqlx, with TLS |
 //! | `sqlx-mysql-rsa` | Logins to a MySQL server without TLS, by encrypting the password with its RSA key |
 //! | `sqlx-sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
-//! | `postgres`, `postgres-tls`, `mysql`, `mysql-rsa`, `sqlite` | The same with `sqlx/time`, which makes sqlx's query macros prefer `time` to `chrono` |
 //! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with a database's feature |
 //! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |

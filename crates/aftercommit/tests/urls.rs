@@ -1,7 +1,7 @@
 //! No URL makes a parser panic or quote its password.
 #![cfg(all(
     feature = "kafka",
-    feature = "postgres",
+    feature = "sqlx-postgres",
     feature = "pulsar",
     feature = "rabbitmq",
     feature = "rocketmq"

@@ -3,7 +3,7 @@
 //! It omits `again`, `dead_letter` and `dead_letters`, so its consumers keep their failures in the database.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit::core::{
@@ -12,6 +12,7 @@ use aftercommit::core::{
     Redelivery, SettleError, Settled, Signal, Source, SourceError, Subscription,
 };
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) const NAME: &str = "minimal";
 const DEFAULT_PREFETCH: u16 = 100;
@@ -56,7 +57,7 @@ pub(crate) struct MinimalBroker {
 
 impl MinimalBroker {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use axum::routing::post;
 use axum::serve::ListenerExt as _;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use tokio::net::TcpListener;
@@ -85,7 +86,7 @@ impl HttpApp {
     /// Checks that each message had exactly one effect in memory. The fixture checks those in the database.
     pub(crate) fn verify(&self, messages: u32) -> Result<()> {
         let Effects::Memory(keys) = &self.effects else { return Ok(()) };
-        let keys = keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = keys.lock();
         let calls = keys.len();
         let distinct = keys.iter().collect::<HashSet<_>>().len();
         let is_one_call_each = calls == messages as usize && distinct == calls;
@@ -112,7 +113,7 @@ async fn handle(State(effects): State<Effects>, headers: HeaderMap, body: Bytes)
 async fn apply(effects: &Effects, headers: &HeaderMap, body: &[u8]) -> Result<()> {
     let key = headers.get(KEY_HEADER).ok_or_else(|| Error::new("the request has no key"))?.to_str()?;
     match effects {
-        Effects::Memory(keys) => keys.lock().unwrap_or_else(PoisonError::into_inner).push(key.to_owned()),
+        Effects::Memory(keys) => keys.lock().push(key.to_owned()),
         Effects::Database(pool) => claim_and_write(pool, key, body).await?,
     }
     Ok(())

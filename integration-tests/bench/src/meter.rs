@@ -4,10 +4,11 @@
 //! that covers it returns (Kafka), when a later request on the same connection returns (Pulsar), or when the request with
 //! its acknowledgement returns (RocketMQ). A staged acknowledgement does not count yet.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::process::cpu;
@@ -64,7 +65,7 @@ impl Meter {
     pub(crate) fn confirmed(&self, sent_at: u64) {
         if let Some(moments) = &self.moments {
             let now = Instant::now();
-            moments.lock().unwrap_or_else(PoisonError::into_inner).push((sent_at, now));
+            moments.lock().push((sent_at, now));
         }
         if self.confirmed.fetch_add(1, Ordering::AcqRel) + 1 == self.messages {
             self.last.get_or_init(Reading::now);
@@ -94,7 +95,6 @@ impl Meter {
     }
 
     pub(crate) fn moments(&self) -> Vec<(u64, Instant)> {
-        let moments = self.moments.as_ref().map(|moments| moments.lock());
-        moments.map(|guard| guard.unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
+        self.moments.as_ref().map(|moments| moments.lock().clone()).unwrap_or_default()
     }
 }

@@ -113,10 +113,6 @@ impl Broker for Metered {
         self.inner.again(subscription, message, after)
     }
 
-    fn retry_copy(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.inner.retry_copy(subscription, message, after)
-    }
-
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         self.inner.lag(subscription).await
     }

@@ -4,11 +4,12 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::Handled;
+use parking_lot::Mutex;
 use sqlx::PgConnection;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +48,7 @@ impl Progress {
         }
         let number = payload::number(app::text(message)).ok_or_else(|| Failure::poison("unknown id"))?;
         let handled = app::apply(db, message).await?;
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         calls.push((Instant::now(), number));
         if calls.len() == self.messages {
             self.done.cancel();
@@ -76,7 +77,7 @@ impl Progress {
     }
 
     fn calls(&self) -> Vec<(Instant, u32)> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.calls.lock().clone()
     }
 }
 

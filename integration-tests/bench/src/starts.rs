@@ -1,8 +1,9 @@
 //! Records when the handler of each message starts.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +53,6 @@ impl Starts {
     }
 
     fn calls(&self) -> MutexGuard<'_, Vec<(u32, Instant)>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 }

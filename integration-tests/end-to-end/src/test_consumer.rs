@@ -1,13 +1,14 @@
 //! A consumer on PostgreSQL whose handler records its calls, for the broker-specific cases.
 #![allow(missing_docs, missing_debug_implementations, clippy::must_use_candidate, reason = "test support")]
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::{Consumer, Handled, Handler, Running, metric};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::postgres::PgConnection;
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
@@ -75,7 +76,7 @@ impl TestHandler {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Message)>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.calls.lock()
     }
 }
 

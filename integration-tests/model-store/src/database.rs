@@ -1,10 +1,11 @@
 //! A test's handle to the server.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_inbox::admin::InboxEntry;
 use aftercommit_inbox::failures::State;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -95,7 +96,7 @@ impl Database {
 
     /// Sets the function that the calling client asks once for each round trip.
     pub fn set_interceptor(&self, interceptor: impl Fn(Statement) -> Reply + Send + Sync + 'static) {
-        *self.0.interceptor.write().unwrap_or_else(PoisonError::into_inner) = Box::new(interceptor);
+        *self.0.interceptor.write() = Box::new(interceptor);
     }
 
     /// Sets the function that receives every [`Change`], in order. It must not call the database.
@@ -142,13 +143,13 @@ impl Database {
     }
 
     pub(crate) fn server(&self) -> MutexGuard<'_, Server> {
-        let mut server = self.0.server.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut server = self.0.server.lock();
         server.advance(Instant::now());
         server
     }
 
     pub(crate) fn intercept(&self, statement: Statement) -> Reply {
-        self.0.interceptor.read().unwrap_or_else(PoisonError::into_inner)(statement)
+        self.0.interceptor.read()(statement)
     }
 }
 

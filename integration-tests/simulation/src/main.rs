@@ -13,11 +13,12 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::num::NonZero;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, chain};
 use clap::Parser;
+use parking_lot::Mutex;
 
 use self::checks::Violation;
 use self::history::Event;
@@ -106,13 +107,13 @@ fn run_many(seeds: &mut (dyn Iterator<Item = u64> + Send)) -> Result<bool, BoxEr
     let (began, seeds) = (Instant::now(), Mutex::new(Some(seeds)));
     let results = Mutex::new((Summary::default(), PROGRESS_INTERVAL));
     let work = || -> Result<(), BoxError> {
-        for seed in std::iter::from_fn(|| lock(&seeds).as_mut()?.next()) {
+        for seed in std::iter::from_fn(|| seeds.lock().as_mut()?.next()) {
             // An error ends the other threads too.
-            let (scenario, history, violations) = simulate(seed).inspect_err(|_| *lock(&seeds) = None)?;
+            let (scenario, history, violations) = simulate(seed).inspect_err(|_| *seeds.lock() = None)?;
             if let Some(violation) = violations.first() {
                 println!("{}", report::headline(seed, violation));
             }
-            let (summary, next_progress) = &mut *lock(&results);
+            let (summary, next_progress) = &mut *results.lock();
             summary.add(&scenario, &history, &violations);
             if began.elapsed() >= *next_progress {
                 *next_progress += PROGRESS_INTERVAL;
@@ -127,7 +128,7 @@ fn run_many(seeds: &mut (dyn Iterator<Item = u64> + Send)) -> Result<bool, BoxEr
         work()?;
         others.into_iter().try_for_each(|thread| thread.join().map_err(|_| "a seed panicked")?)
     })?;
-    let (summary, _) = &*lock(&results);
+    let (summary, _) = &*results.lock();
     let is_covered = summary.print_coverage();
     if !summary.failed.is_empty() {
         let failed = Vec::from_iter(summary.failed.iter().map(u64::to_string));
@@ -135,8 +136,4 @@ fn run_many(seeds: &mut (dyn Iterator<Item = u64> + Send)) -> Result<bool, BoxEr
     }
     println!("{}", summary.totals(began.elapsed()));
     Ok(is_covered && summary.failed.is_empty())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -24,7 +24,6 @@ use self::recorder::Recorder;
 pub(crate) use self::servers::MAX_HELD;
 use self::servers::Servers;
 use crate::history::{Event, Kind, Step};
-use crate::lock;
 use crate::scenario::Scenario;
 use crate::scenario::settings::SOURCE;
 

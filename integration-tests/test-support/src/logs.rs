@@ -1,8 +1,8 @@
 //! Captures this process's log, which is the only trace of some events.
 
 use std::io::{Result, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::Level;
 
 use crate::until::{TIMEOUT, until_true};
@@ -10,7 +10,7 @@ use crate::until::{TIMEOUT, until_true};
 static LOG: Mutex<String> = Mutex::new(String::new());
 
 fn captured() -> MutexGuard<'static, String> {
-    LOG.lock().unwrap_or_else(PoisonError::into_inner)
+    LOG.lock()
 }
 
 struct LogWriter;

@@ -148,7 +148,7 @@ impl BrokerSandbox for MemorySandbox {
     }
 
     async fn full(&self) -> Result<Destination, BoxError> {
-        self.server.make_queue("full", Some(Limit { most: 0, overflow: Overflow::Refuse }));
+        self.server.make_queue("full", Some(Limit { max: 0, overflow: Overflow::Refuse }));
         Ok(Destination::new("").with_routing_key("full"))
     }
 
@@ -198,13 +198,13 @@ impl BrokerSandbox for MemorySandbox {
     }
 
     async fn occupy(&self, subscription: &Subscription) -> Result<(), BoxError> {
-        let limit = Limit { most: 7, overflow: Overflow::Refuse };
+        let limit = Limit { max: 7, overflow: Overflow::Refuse };
         self.server.make_queue(&subscription.source, Some(limit));
         Ok(())
     }
 
     async fn limit(&self, subscription: &Subscription) -> Result<(), BoxError> {
-        let limit = Limit { most: 7, overflow: Overflow::DropOldest };
+        let limit = Limit { max: 7, overflow: Overflow::DropOldest };
         self.server.make_queue(&subscription.source, Some(limit));
         Ok(())
     }

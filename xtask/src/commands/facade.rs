@@ -14,9 +14,6 @@ const FACADE: &str = "aftercommit";
 /// Crates that are database or schema registry clients, each for one feature.
 const OTHER_CLIENTS: &[&str] = &["sqlx-postgres", "sqlx-mysql", "libsqlite3-sys", "schemreg"];
 
-/// Released programs rely on these features to enable `sqlx/time`. Any other would break query macros that use chrono.
-const WITH_SQLX_TIME: &[&str] = &["postgres", "postgres-tls", "mysql", "mysql-rsa", "sqlite"];
-
 /// The client that a feature brings, if any.
 fn client_of(feature: &str) -> Option<&'static str> {
     match feature.trim_start_matches("sqlx-") {
@@ -54,7 +51,7 @@ fn without_librdkafka() -> Result<String> {
     Ok(format!(r#"target.{host}.rdkafka.rustc-link-lib=["rdkafka"]"#))
 }
 
-/// Compares the clients compiled for one feature, or for none, with those that belong to it, and likewise `sqlx/time`.
+/// Compares the clients compiled for one feature, or for none, with those that belong to it. No feature may enable `sqlx/time`.
 pub(crate) fn check_clients(feature: Option<&str>) -> Result<()> {
     let mut tree = cargo(&["tree", "--package", FACADE, "--no-default-features", "--edges", "normal"]);
     tree.args(["--prefix", "none", "--format", "{p} {f}"]);
@@ -62,18 +59,18 @@ pub(crate) fn check_clients(feature: Option<&str>) -> Result<()> {
         tree.args(["--features", feature]);
     }
     let tree = output(&mut tree)?;
-    if has_sqlx_time(&tree) != feature.is_some_and(|feature| WITH_SQLX_TIME.contains(&feature)) {
-        return Err(Error::new(format!("exactly the features {WITH_SQLX_TIME:?} must enable sqlx/time")));
+    let name = feature.unwrap_or("(none)");
+    if has_sqlx_time(&tree) {
+        return Err(Error::new(format!(
+            "feature {name} enables sqlx/time, which breaks query macros that use chrono"
+        )));
     }
     let compiled = clients_in(&tree);
-    let expected = BTreeSet::from_iter(feature.and_then(client_of));
+    let expected: BTreeSet<_> = feature.and_then(client_of).into_iter().collect();
     if compiled == expected {
         return Ok(());
     }
-    Err(Error::new(format!(
-        "feature {} must compile {expected:?}, compiles {compiled:?}",
-        feature.unwrap_or("(none)")
-    )))
+    Err(Error::new(format!("feature {name} must compile {expected:?}, compiles {compiled:?}")))
 }
 
 fn has_sqlx_time(tree: &str) -> bool {
@@ -104,7 +101,8 @@ mod tests {
 
     #[test]
     fn every_client_belongs_to_a_feature() {
-        let features = ["postgres", "mysql", "sqlite", "avro"];
-        assert_eq!(Vec::from_iter(features.into_iter().filter_map(client_of)), OTHER_CLIENTS);
+        let features = ["sqlx-postgres", "sqlx-mysql", "sqlx-sqlite", "avro"];
+        let clients: Vec<_> = features.into_iter().filter_map(client_of).collect();
+        assert_eq!(clients, OTHER_CLIENTS);
     }
 }

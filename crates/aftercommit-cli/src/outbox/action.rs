@@ -25,7 +25,7 @@ pub(super) async fn run(
     let mut pending = filter.clone();
     pending.status = Some(Status::Pending);
     let recording = audit::record(admin, &Operation::Events(action, &filter), args.dry_run, stop).await?;
-    let batch = Batch { filter, after: 0, most: report.remaining(), dry_run: args.dry_run };
+    let batch = Batch { filter, after: 0, limit: report.remaining(), dry_run: args.dry_run };
     let done =
         recording.run(admin.change_events(action, batch, &recording, |entry| report.done(entry))).await;
     let done = done

@@ -24,7 +24,6 @@ pub(super) struct Client {
 }
 
 impl Client {
-    #[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
     pub(super) fn new(endpoint: &Variable) -> Result<Self, CommandError> {
         let millis = Variable::of_exporter("TIMEOUT").and_then(|timeout| timeout.value.parse::<u32>().ok());
         let timeout = millis.filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()));
@@ -38,7 +37,7 @@ impl Client {
         let config = {
             let roots = Variable::of_exporter("CERTIFICATE").as_ref().map(read_roots).transpose()?;
             let tls = TlsConfig::builder()
-                .unversioned_rustls_crypto_provider(rustls::crypto::ring::default_provider().into())
+                .unversioned_rustls_crypto_provider(aftercommit::core::tls::provider())
                 .root_certs(roots.unwrap_or(RootCerts::WebPki));
             config.tls_config(tls.build())
         };

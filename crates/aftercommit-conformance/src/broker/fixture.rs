@@ -83,14 +83,7 @@ pub trait BrokerFixture: Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn sandbox(&self, trial: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
-        self.stage(trial, needs).await
-    }
-
-    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
-    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
-        Err("implement BrokerFixture::sandbox".into())
-    }
+    async fn sandbox(&self, trial: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError>;
 
     /// The abilities that this broker or fixture lacks, each with a reason. Tests that need one are reported as absent.
     fn absent(&self) -> Vec<(Ability, &'static str)> {

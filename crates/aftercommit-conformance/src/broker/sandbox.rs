@@ -71,11 +71,6 @@ pub trait BrokerSandbox: Send + Sync {
 
     /// Removes the test's resources. Called after the test body, whether it passed or failed.
     async fn tear_down(&self) -> Result<(), BoxError> {
-        self.strike().await
-    }
-
-    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
-    async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
@@ -252,9 +247,6 @@ pub trait BrokerSandbox: Send + Sync {
         Ok(self.too_large().saturating_sub(8 << 10).min(4 << 20))
     }
 }
-
-/// The earlier name of [`BrokerSandbox`].
-pub use self::BrokerSandbox as Stage;
 
 fn cannot(what: &str) -> BoxError {
     format!("this sandbox cannot {what}: implement the method or declare the ability absent").into()

@@ -17,8 +17,7 @@ impl BrokerFixture for NoServer {
         "none"
     }
 
-    // A fixture that implements only the earlier name must keep working.
-    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
+    async fn sandbox(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         Err("no server at 127.0.0.1:1: start it with `cargo xtask services up none`".into())
     }
 

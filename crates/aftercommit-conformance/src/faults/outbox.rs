@@ -92,8 +92,8 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         self.inner.put_back(token, events).await
     }
 
-    async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
-        self.inner.prune(age, most).await
+    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
+        self.inner.prune(age, limit).await
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {

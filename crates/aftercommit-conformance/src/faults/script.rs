@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::Message;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// A kind of call from the code under test to a broker, store or handler.
@@ -244,12 +245,6 @@ impl Script {
         self.lock().fired
     }
 
-    /// The earlier name of [`has_fired`](Self::has_fired).
-    #[must_use]
-    pub fn has_struck(&self) -> bool {
-        self.has_fired()
-    }
-
     /// Records a point and applies its fault. Call it before and after each wrapped call.
     ///
     /// # Cancel safety
@@ -332,7 +327,7 @@ impl Script {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {

@@ -33,9 +33,6 @@ pub trait InboxFixture: Send + Sync + 'static {
     async fn open(&self, trial: &str) -> Result<Arc<dyn InboxSandbox<Self::Store>>, BoxError>;
 }
 
-/// The earlier name of [`InboxFixture`].
-pub use self::InboxFixture as Books;
-
 /// A row that a test handler writes. Its table must have no unique key, which would hide duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Effect {
@@ -66,16 +63,8 @@ pub trait InboxSandbox<S: InboxStore>: Send + Sync {
     /// Inserts an effect on the handler's connection.
     async fn record(&self, db: &mut S::Connection, effect: &Effect) -> Result<(), Failure>;
 
-    /// Runs a failing statement that aborts or ends the transaction. Always returns an error. Every sandbox must
-    /// implement it.
-    async fn abort_transaction(&self, db: &mut S::Connection) -> Result<(), Failure> {
-        self.stumble(db).await
-    }
-
-    /// The earlier name of [`abort_transaction`](Self::abort_transaction), which calls it by default. Implement one of the two.
-    async fn stumble(&self, _db: &mut S::Connection) -> Result<(), Failure> {
-        Err(Failure::poison("implement InboxSandbox::abort_transaction"))
-    }
+    /// Runs a failing statement that aborts or ends the transaction. Always returns an error.
+    async fn abort_transaction(&self, db: &mut S::Connection) -> Result<(), Failure>;
 
     /// Runs a statement without parameters, bypassing the driver's transaction tracking.
     async fn raw(&self, db: &mut S::Connection, sql: &'static str) -> Result<(), Failure>;
@@ -107,14 +96,6 @@ pub trait InboxSandbox<S: InboxStore>: Send + Sync {
 
     /// Removes the test's resources.
     async fn tear_down(&self) -> Result<(), BoxError> {
-        self.strike().await
-    }
-
-    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
-    async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }
-
-/// The earlier name of [`InboxSandbox`].
-pub use self::InboxSandbox as Ledger;

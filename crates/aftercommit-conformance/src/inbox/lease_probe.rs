@@ -1,7 +1,7 @@
 //! A scripted lease handler, and direct access to leases for tests.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
@@ -10,6 +10,7 @@ use aftercommit_inbox::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::{Consumer, Handled, InboxAdmin, InboxStore, Lease, LeaseHandler, LeaseStore};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::context::{CONSUMER, ConsumerSetup, TestContext};
 use super::fixture::{Effect, InboxSandbox};
@@ -30,7 +31,7 @@ pub(crate) struct Calls(Arc<Mutex<Vec<Lease>>>);
 
 impl Calls {
     pub(crate) fn all(&self) -> Vec<Lease> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     pub(crate) fn attempts(&self) -> Vec<u32> {
@@ -52,7 +53,7 @@ impl<S: InboxStore> LeaseHandler<FaultyStore<S>> for LeaseProbe<S> {
     type Output = u32;
 
     async fn handle(&self, lease: &Lease) -> Result<u32, Failure> {
-        self.calls.0.lock().unwrap_or_else(PoisonError::into_inner).push(lease.clone());
+        self.calls.0.lock().push(lease.clone());
         (self.effect)(lease.clone()).await.map(|()| lease.attempt())
     }
 

@@ -1,11 +1,12 @@
 //! A scripted handler that records its calls.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use aftercommit_core::dead_letter::readable;
@@ -136,8 +137,8 @@ impl<S: InboxStore> Probe<S> {
         self.recorded().batches.clone()
     }
 
-    fn recorded(&self) -> std::sync::MutexGuard<'_, Recorded> {
-        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recorded(&self) -> parking_lot::MutexGuard<'_, Recorded> {
+        self.recorded.lock()
     }
 
     fn enter(&self, message: &Message) -> (Call, ActiveCall<'_>) {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use metrics::atomics::AtomicU64;
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit, with_local_recorder,
 };
+use parking_lot::Mutex;
 
 /// Counters and gauges by name and labels.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +24,7 @@ impl TestRecorder {
 
     /// Sums a counter over the label sets that contain `label`.
     pub(crate) fn count(&self, name: &str, label: &str) -> u64 {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let hit = known.iter().filter(|(key, _)| key.starts_with(&format!("{name}{{")));
         hit.filter(|(key, _)| key.contains(label))
             .map(|(_, value)| value.load(std::sync::atomic::Ordering::SeqCst))
@@ -39,7 +40,7 @@ impl TestRecorder {
         let labels: Vec<_> =
             key.labels().map(|label| format!("{}={};", label.key(), label.value())).collect();
         let name = format!("{}{{{}}}", key.name(), labels.concat());
-        Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default())
+        Arc::clone(self.0.lock().entry(name).or_default())
     }
 }
 

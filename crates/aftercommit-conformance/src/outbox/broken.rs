@@ -3,7 +3,7 @@
 mod sandbox;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Fault, Headers, StoreError};
@@ -11,6 +11,7 @@ use aftercommit_outbox::{
     Backlog, ClaimRequest, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token, Unsent, Verdict,
 };
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::sandbox::OutboxSandbox;
 pub use sandbox::BrokenFixture;
@@ -131,7 +132,7 @@ impl Broken {
     fn distort_request<'a>(self, request: &ClaimRequest<'a>, other: &'a mut Orders) -> ClaimRequest<'a> {
         let mut request = *request;
         match self {
-            Self::ClaimsFew => request.most = request.most.min(1000),
+            Self::ClaimsFew => request.limit = request.limit.min(1000),
             Self::ClaimsAnySize => request.bytes = usize::MAX,
             Self::ClaimsOld => request.newer_than = None,
             Self::ClaimsRefused => request.refused = None,
@@ -206,7 +207,7 @@ struct SharedState {
 
 impl<S: OutboxStore> BrokenOutbox<S> {
     fn shared(&self) -> MutexGuard<'_, SharedState> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     fn holder(&self, id: &str, token: &Token) -> Token {
@@ -328,19 +329,19 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
         Ok(put_back)
     }
 
-    async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
+    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
         match self.broken {
             Broken::PrunesYoung => self.sandbox.pass(2 * age).await.map_err(sandbox_error)?,
             Broken::PrunesUnpublished => {
                 let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
-                let left = self.inner.claim(&token, age, &ClaimRequest::new(most, &orders)).await?;
+                let left = self.inner.claim(&token, age, &ClaimRequest::new(limit, &orders)).await?;
                 let ids: Vec<_> = left.iter().map(|event| event.id.as_str()).collect();
                 self.inner.complete(&token, &ids).await?;
             }
             _ => {}
         }
-        let most = if self.broken == Broken::PrunesWithoutEnd { usize::MAX } else { most };
-        self.inner.prune(age, most).await
+        let limit = if self.broken == Broken::PrunesWithoutEnd { usize::MAX } else { limit };
+        self.inner.prune(age, limit).await
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {

@@ -18,14 +18,7 @@ pub trait OutboxFixture<S: OutboxStore>: Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<S>>, BoxError> {
-        self.stage(trial).await
-    }
-
-    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn OutboxSandbox<S>>, BoxError> {
-        Err("implement OutboxFixture::sandbox".into())
-    }
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<S>>, BoxError>;
 
     /// The reason why the database cannot run write transactions in parallel, if it cannot. Tests that need them are
     /// reported as absent.
@@ -64,17 +57,9 @@ pub trait OutboxSandbox<S: OutboxStore>: Send + Sync {
 
     /// Removes the test's resources. The outbox suite calls it whether the test passed or failed.
     async fn tear_down(&self) -> Result<(), BoxError> {
-        self.strike().await
-    }
-
-    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
-    async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }
-
-/// The earlier name of [`OutboxSandbox`].
-pub use self::OutboxSandbox as OutboxStage;
 
 /// An application connection on which events are appended.
 #[async_trait]

@@ -1,7 +1,8 @@
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::direction::Direction;
@@ -147,8 +148,7 @@ impl Triggers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(u64, Arc<Armed>)>> {
-        // A predicate may panic under this lock, but the list stays consistent.
-        self.armed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.armed.lock()
     }
 }
 

@@ -5,11 +5,12 @@ mod fixture;
 mod session;
 
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
 
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use defect::Defect::Store;
 pub use defect::{Broken, Defect};

@@ -48,14 +48,7 @@ pub trait StoreFixture<S: InboxStore>: Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<S>>, BoxError> {
-        self.stage(trial).await
-    }
-
-    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreSandbox<S>>, BoxError> {
-        Err("implement StoreFixture::sandbox".into())
-    }
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<S>>, BoxError>;
 
     /// The abilities that this database or fixture lacks, each with a reason. Tests that need one are reported as
     /// absent.

@@ -126,11 +126,6 @@ pub trait StoreSandbox<S: InboxStore>: Send + Sync {
 
     /// Removes the test's resources. Called after the test body, whether it passed or failed.
     async fn tear_down(&self) -> Result<(), BoxError> {
-        self.strike().await
-    }
-
-    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
-    async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
@@ -139,9 +134,6 @@ pub trait StoreSandbox<S: InboxStore>: Send + Sync {
         Duration::from_secs(60)
     }
 }
-
-/// The earlier name of [`StoreSandbox`].
-pub use self::StoreSandbox as StoreStage;
 
 fn cannot(what: &str) -> BoxError {
     format!("this sandbox cannot {what}: implement the method or declare the ability absent").into()

@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Bodies share a file up to this size, which saves descriptors. A file is freed with its last body.
 const SEGMENT: u64 = 32 << 20;
@@ -47,7 +48,7 @@ impl Spill {
     }
 
     fn append(&self, body: &[u8]) -> io::Result<Spilled> {
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         let (file, offset) = match current.file.upgrade() {
             Some(file) if current.len < SEGMENT => (file, current.len),
             _ => (Arc::new(Mutex::new(tempfile::tempfile()?)), 0),
@@ -71,11 +72,7 @@ impl Spilled {
 }
 
 fn seek(file: &Mutex<File>, offset: u64) -> io::Result<MutexGuard<'_, File>> {
-    let mut file = lock(file);
+    let mut file = file.lock();
     file.seek(SeekFrom::Start(offset))?;
     Ok(file)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

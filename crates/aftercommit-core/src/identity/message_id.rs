@@ -50,7 +50,7 @@ impl MessageId {
             return Err(IdError::Missing);
         }
         if id.len() > MAX_MESSAGE_ID {
-            return Err(IdError::TooLong { found: id.len(), most: MAX_MESSAGE_ID });
+            return Err(IdError::TooLong { found: id.len(), max: MAX_MESSAGE_ID });
         }
         if id.contains('\0') {
             return Err(IdError::Nul);
@@ -77,7 +77,7 @@ pub(super) fn as_text(bytes: &[u8]) -> Result<Cow<'_, str>, IdError> {
     const MAX_BINARY: usize = (MAX_MESSAGE_ID - PREFIX.len()) / 2;
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => Ok(Cow::Borrowed(text)),
-        _ if bytes.len() > MAX_BINARY => Err(IdError::TooLong { found: bytes.len(), most: MAX_BINARY }),
+        _ if bytes.len() > MAX_BINARY => Err(IdError::TooLong { found: bytes.len(), max: MAX_BINARY }),
         _ => Ok(Cow::Owned(format!("{PREFIX}{}", hex::encode(bytes)))),
     }
 }
@@ -103,12 +103,12 @@ pub enum IdError {
     #[error("no message id")]
     Missing,
     /// The id exceeds [`MAX_MESSAGE_ID`].
-    #[error("message id too long: {found} bytes, the maximum is {most}")]
+    #[error("message id too long: {found} bytes, the maximum is {max}")]
     TooLong {
         /// The actual length in bytes.
         found: usize,
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// The id contains U+0000, which databases reject in text.
     #[error("message id contains NUL")]

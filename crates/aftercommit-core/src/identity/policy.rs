@@ -64,14 +64,9 @@ pub enum MissingId {
     /// It is dead-lettered.
     #[default]
     DeadLetter,
-    /// The earlier name of [`GENERATE`](Self::GENERATE).
-    MakeUp,
-}
-
-impl MissingId {
     /// The message is handled under a generated id. **It is not deduplicated**: a redelivery gets another id and is handled
     /// again.
-    pub const GENERATE: Self = Self::MakeUp;
+    GENERATE,
 }
 
 /// The result of [`IdPolicy::resolve`].
@@ -80,7 +75,7 @@ pub enum Resolved {
     /// The message's own id.
     Own(MessageId),
     /// The message has no id, and the caller must generate one.
-    MakeUp,
+    Generate,
 }
 
 impl IdPolicy {
@@ -126,7 +121,7 @@ impl IdPolicy {
     /// [`IdError`] if the id is invalid, or if it is missing and the policy is not [`MissingId::GENERATE`].
     pub fn resolve(&self, message: &Message) -> Result<Resolved, IdError> {
         match (self.find(message), self.missing) {
-            (Err(IdError::Missing), MissingId::MakeUp) => Ok(Resolved::MakeUp),
+            (Err(IdError::Missing), MissingId::GENERATE) => Ok(Resolved::Generate),
             (found, _) => found.map(Resolved::Own),
         }
     }

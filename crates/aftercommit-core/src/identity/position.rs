@@ -1,5 +1,7 @@
 //! Ids from a message's position at the broker; see [`IdSource::Position`](crate::IdSource::Position).
 
+use sha2::{Digest as _, Sha256};
+
 use super::message_id::{IdError, MessageId};
 use crate::headers::{HeaderValue, Headers};
 use crate::message::{Message, Origin};
@@ -71,24 +73,13 @@ fn id_at(origin: &Origin, message: &Message) -> Result<MessageId, IdError> {
     let topic = origin.destination.as_bytes();
     let parts =
         [Some(topic), time.as_ref().map(|time| &time[..]), message.key.as_deref(), message.body.as_deref()];
-    let parts = parts.map(|part| {
-        (part.map_or(u64::MAX, |part| part.len() as u64).to_be_bytes(), part.unwrap_or_default())
-    });
-    let digest = sha256(parts.iter().flat_map(|(length, part)| [&length[..], part]));
-    MessageId::checked(&["position:", position, ":", &hex::encode(&digest.as_ref()[..16])].concat())
-}
-
-#[cfg(feature = "ring")]
-fn sha256<'a>(parts: impl Iterator<Item = &'a [u8]>) -> impl AsRef<[u8]> {
-    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
-    parts.for_each(|part| context.update(part));
-    context.finish()
-}
-
-#[cfg(not(feature = "ring"))]
-fn sha256<'a>(parts: impl Iterator<Item = &'a [u8]>) -> impl AsRef<[u8]> {
-    use sha2::{Digest as _, Sha256};
-    parts.fold(Sha256::new(), Sha256::chain_update).finalize()
+    let mut digest = Sha256::new();
+    for part in parts {
+        let length = part.map_or(u64::MAX, |part| part.len() as u64);
+        digest.update(length.to_be_bytes());
+        digest.update(part.unwrap_or_default());
+    }
+    MessageId::checked(&["position:", position, ":", &hex::encode(&digest.finalize()[..16])].concat())
 }
 
 #[cfg(test)]

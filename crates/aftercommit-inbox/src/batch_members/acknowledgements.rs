@@ -1,14 +1,14 @@
 //! Records that a batch member was acknowledged. The broker does not redeliver it, so a later copy is another member.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use aftercommit_core::identity::batch_member::Identical;
 use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId, chain, inert};
+use parking_lot::Mutex;
 
 use super::{acknowledgement_id, ambiguity, member};
 use crate::lane::transaction::claim;
-use crate::panic::lock;
 use crate::settings::Settings;
 use crate::store::StoreError;
 use crate::store::erased::{AnySession, AnyStore};
@@ -46,9 +46,9 @@ impl Acknowledgements {
 
     /// After a failure, the next call writes the record. Not cancel safe.
     pub(crate) async fn record(&self, id: MessageId) {
-        lock(&self.waiting).push(id);
+        self.waiting.lock().push(id);
         let mut unwritten = self.unwritten.lock().await;
-        let waiting = std::mem::take(&mut *lock(&self.waiting));
+        let waiting = std::mem::take(&mut *self.waiting.lock());
         if waiting.is_empty() {
             return;
         }

@@ -1,12 +1,12 @@
 //! Tells the operator which setting to raise when the lanes cannot keep up.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::lane::batch_size::BATCH_BUDGET;
-use crate::panic::lock;
 
 /// The share of its time from which a lane counts as fully used. The rest goes to settling and waiting for messages.
 const SATURATED: f64 = 0.8;
@@ -24,7 +24,7 @@ struct Totals {
 
 impl Load {
     pub(crate) fn record(&self, messages: usize, took: Duration) {
-        let mut totals = lock(&self.0);
+        let mut totals = self.0.lock();
         totals.time += took;
         totals.transactions += 1;
         totals.messages += messages;
@@ -56,7 +56,7 @@ impl Advisor {
 
     /// Returns advice if the lag has grown since the previous call while the lanes were fully used.
     pub(crate) fn observe(&mut self, lag: Option<u64>) -> Option<String> {
-        let totals = std::mem::take(&mut *lock(&self.load.0));
+        let totals = std::mem::take(&mut *self.load.0.lock());
         let (at, before) = std::mem::replace(&mut self.previous, lag.map(|lag| (Instant::now(), lag)))?;
         let Limits { lanes, max_batch, prefetch, can_add_lanes, ordered_keyless } = self.limits;
         // Up to a prefetch, the lag may only count the messages in flight.

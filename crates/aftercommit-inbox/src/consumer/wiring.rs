@@ -179,7 +179,7 @@ impl Worker {
 
 /// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
 fn has_tiers(broker: &dyn Broker, subscription: &Subscription) -> bool {
-    let has = |tier: &Duration| broker.retry_copy(subscription, Message::default(), *tier).is_some();
+    let has = |tier: &Duration| broker.again(subscription, Message::default(), *tier).is_some();
     subscription.retry.tiers().iter().all(has)
 }
 

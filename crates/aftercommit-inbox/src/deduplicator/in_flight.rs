@@ -1,12 +1,10 @@
 //! Lets the calls of one process with the same id run one at a time.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 
 use aftercommit_core::MessageId;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-
-use crate::panic::lock;
 
 /// Each id's token is cancelled when its call has ended.
 #[derive(Default)]
@@ -28,7 +26,7 @@ impl InFlight {
 
     /// Returns the token of the call that has the id, if there is one.
     fn try_enter(&self, id: &MessageId) -> Option<CancellationToken> {
-        let mut calls = lock(&self.0);
+        let mut calls = self.0.lock();
         if let Some(ended) = calls.get(id) {
             return Some(ended.clone());
         }
@@ -39,7 +37,7 @@ impl InFlight {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let ended = lock(&self.in_flight.0).remove(self.id);
+        let ended = self.in_flight.0.lock().remove(self.id);
         ended.inspect(CancellationToken::cancel);
     }
 }

@@ -15,7 +15,7 @@ use futures_util::{Stream, TryStreamExt as _, stream};
 
 pub use bulk::retry_conflicts;
 pub(crate) use entry::serialize_time;
-pub use entry::{Detail, Entry, FailureEntry, HistoryItem, Page};
+pub use entry::{Detail, FailureEntry, HistoryItem, Page};
 pub use import::Imported;
 pub use query::{Cursor, Query, Span};
 pub use stats::{Backlog, Cause, Stats, StatsBuilder};

@@ -4,10 +4,11 @@
 //! [`Trigger::Traffic`], and repeats the attempt when traffic returns.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError, inert};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -17,7 +18,6 @@ use super::{
     StoredFailures, Trigger, Unfinished,
 };
 use crate::control::ConsumerControl;
-use crate::panic::lock;
 
 /// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
 const MAX_PROVISIONAL: usize = 1000;
@@ -125,7 +125,7 @@ impl AutoReplays {
     async fn few_failing(&self, threshold: usize) -> Result<Option<Vec<Unfinished>>, StoreError> {
         let unfinished = self.store()?.unfinished(&self.scope, threshold).await?;
         let mut failing = BTreeSet::from_iter(unfinished.iter().map(|it| it.id));
-        let provisional = lock(&self.provisional).clone();
+        let provisional = self.provisional.lock().clone();
         failing.extend(provisional.iter().filter(|(_, (_, state))| *state == State::Dead).map(|(id, _)| id));
         let has_other_work = unfinished.iter().any(|it| it.state != State::Retrying);
         Ok((!has_other_work && failing.len() < threshold).then_some(unfinished))
@@ -133,7 +133,7 @@ impl AutoReplays {
 
     /// Records what a lane has just committed.
     pub(crate) fn record_stored(&self, row: i64, key: KeyId, state: State, trigger: Option<&Trigger>) {
-        let mut provisional = lock(&self.provisional);
+        let mut provisional = self.provisional.lock();
         if trigger == Some(&Trigger::Traffic) {
             provisional.insert(row, (key, state));
             self.stored.notify_one();
@@ -144,11 +144,11 @@ impl AutoReplays {
 
     /// The keys of the rows that wait for traffic.
     pub(crate) fn provisional_keys(&self) -> BTreeSet<KeyId> {
-        lock(&self.provisional).values().map(|(key, _)| *key).collect()
+        self.provisional.lock().values().map(|(key, _)| *key).collect()
     }
 
     pub(super) fn has_provisional(&self) -> bool {
-        !lock(&self.provisional).is_empty()
+        !self.provisional.lock().is_empty()
     }
 
     /// Reads the triggers. Cancel safe.
@@ -163,7 +163,7 @@ impl AutoReplays {
         }
         let rows =
             triggered.provisional.iter().map(|Provisional { row, .. }| (row.id, (row.key_id, row.state)));
-        *lock(&self.provisional) = rows.collect();
+        *self.provisional.lock() = rows.collect();
         Ok(triggered)
     }
 

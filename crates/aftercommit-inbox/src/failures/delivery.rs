@@ -1,15 +1,15 @@
 //! Turns rows into deliveries, so that they take the same path through the lanes as messages from the broker.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{DueRow, KeyId, LeasedKey};
-use crate::panic::lock;
 
 /// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
 #[derive(Default)]
@@ -88,7 +88,7 @@ impl KeyLease {
 
 impl Drop for KeyLease {
     fn drop(&mut self) {
-        lock(&self.loaded.finished).keys.push(self.key.id);
+        self.loaded.finished.lock().keys.push(self.key.id);
         self.loaded.changed.notify_one();
     }
 }
@@ -112,7 +112,7 @@ impl StoredRow {
 
     /// Has the row deleted with the release of its key. A duplicate commits no transaction that could delete it.
     pub(crate) fn mark_handled(&self) {
-        lock(&self.lease.loaded.finished).handled.push(self.id);
+        self.lease.loaded.finished.lock().handled.push(self.id);
     }
 
     /// Whether this instance still has its key's lease, as far as it knows.

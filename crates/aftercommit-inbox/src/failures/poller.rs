@@ -15,7 +15,6 @@ use super::window::Window;
 use super::{KeyId, LeaseRequest, Leased, Limits, Pending, Storage};
 use crate::lane::context::Context;
 use crate::lease::new_token;
-use crate::panic::lock;
 use crate::settings::Sizes;
 
 /// The longest time for which finished keys are collected while the lanes have enough rows.
@@ -165,7 +164,7 @@ impl Poller {
         let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
         self.window.record(self.loaded.settled.swap(0, Ordering::AcqRel));
         // An automatic replay follows the release of the finished keys, and gets the room before a backlog does.
-        let has_replay = !is_stopping && lock(&storage.schedule.replay).is_some();
+        let has_replay = !is_stopping && storage.schedule.replay.lock().is_some();
         let limits = if is_stopping || has_replay { self.no_room() } else { self.room() };
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
@@ -190,7 +189,7 @@ impl Poller {
         let storage = Arc::clone(&self.storage);
         let limits = self.room();
         let room = limits.rows.min(limits.keys);
-        let wanted = lock(&storage.schedule.replay).take_if(|_| room > 0);
+        let wanted = storage.schedule.replay.lock().take_if(|_| room > 0);
         let Some(mut wanted) = wanted else { return Ok(()) };
         let Some(auto_replays) = storage.auto_replays.as_deref() else { return Ok(()) };
         let mut bytes = 0;
@@ -265,7 +264,7 @@ impl Poller {
     }
 
     fn unfinished_keys(&self) -> usize {
-        self.leases.len().saturating_sub(lock(&self.loaded.finished).keys.len())
+        self.leases.len().saturating_sub(self.loaded.finished.lock().keys.len())
     }
 
     const fn no_room(&self) -> Limits {
@@ -273,7 +272,7 @@ impl Poller {
     }
 
     fn collect_finished(&mut self) {
-        let mut finished = std::mem::take(&mut *lock(&self.loaded.finished));
+        let mut finished = std::mem::take(&mut *self.loaded.finished.lock());
         for key in &finished.keys {
             self.leases.remove(key);
         }

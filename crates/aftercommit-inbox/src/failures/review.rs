@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::auto_replays::{AutoReplays, Provisional};
 use super::{PendingReplay, Storage, Trigger};
 use crate::lane::context::Context;
-use crate::panic::lock;
 use crate::scheduler::breaker::probe_delay;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -152,7 +151,7 @@ impl Review<'_> {
             return 0;
         }
         let (loaded, count) = oneshot::channel();
-        *lock(&self.storage.schedule.replay) = Some(ReplayRequest { rows, loaded });
+        *self.storage.schedule.replay.lock() = Some(ReplayRequest { rows, loaded });
         self.storage.schedule.poll_within(Duration::ZERO);
         self.context.stop.run_until_cancelled(count).await.and_then(Result::ok).unwrap_or(0)
     }

@@ -2,12 +2,10 @@
 //!
 //! A handler failure after the batch lock timeout or longer also counts as contention, because its error may hide that timeout.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::panic::lock;
 
 /// After this long a batch starts no further handler and commits, so that it releases its locks.
 pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
@@ -62,12 +60,12 @@ impl BatchSize {
     }
 
     pub(crate) fn get(&self) -> usize {
-        lock(&self.reduced).as_ref().map_or(self.max, |period| period.size)
+        self.reduced.lock().as_ref().map_or(self.max, |period| period.size)
     }
 
     /// A transaction of this many messages conflicted or waited too long for a lock.
     pub(crate) fn contended(&self, messages: usize) {
-        let mut reduced = lock(&self.reduced);
+        let mut reduced = self.reduced.lock();
         let size = reduced.as_ref().map_or(self.max, |period| period.size);
         // A batch above the current size began before the last reduction.
         if (2..=size).contains(&messages) {
@@ -82,7 +80,7 @@ impl BatchSize {
 
     /// A transaction of this many messages committed.
     pub(crate) fn committed(&self, messages: usize, took: Duration) {
-        let mut reduced = lock(&self.reduced);
+        let mut reduced = self.reduced.lock();
         let Some(period) = reduced.as_mut() else { return };
         period.messages = period.messages.saturating_add(messages.try_into().unwrap_or(u32::MAX));
         period.busy += took;

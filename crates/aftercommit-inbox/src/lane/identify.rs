@@ -38,7 +38,7 @@ pub(crate) fn identify(
     };
     let ids = resolved.and_then(|resolved| match resolved {
         Resolved::Own(id) => Ok((id, None)),
-        Resolved::MakeUp => {
+        Resolved::Generate => {
             Ok((generated_id::random_id()?, Some(generated_id::counter_key(message, delivery.redelivered)?)))
         }
     });

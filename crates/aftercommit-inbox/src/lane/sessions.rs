@@ -1,14 +1,14 @@
 //! Lends a store's sessions to the lanes of all its consumers and deduplicators, in the order of their requests.
 
 use std::any::TypeId;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use crate::environment;
-use crate::panic::lock;
 use crate::store::erased::{AnySession, AnyStore};
 
 /// How long an unused session is kept. Dropping one that has run a handler closes its connection, which is too expensive to do
@@ -44,7 +44,7 @@ impl Sessions {
     pub(crate) fn new(store: &dyn AnyStore, keeps_last: bool) -> Self {
         let state = store.shared_state();
         let max = store.max_sessions().clamp(1, Semaphore::MAX_PERMITS);
-        let mut shared = lock(&state.budget);
+        let mut shared = state.budget.lock();
         let session_type = store.session_type();
         let existing = shared.as_ref().and_then(|it| it.upgrade()?.downcast::<Budget>().ok());
         let budget = existing.filter(|it| it.session_type == session_type).unwrap_or_else(|| {
@@ -88,14 +88,14 @@ impl Sessions {
             // The lane has lost its session, and the idle ones may be broken too.
             return None;
         }
-        let idle = lock(&budget.idle).as_mut()?.pop().filter(|(deadline, _)| Instant::now() < *deadline);
+        let idle = budget.idle.lock().as_mut()?.pop().filter(|(deadline, _)| Instant::now() < *deadline);
         self.is_reused = idle.is_some();
         idle.map(|(_, session)| session)
     }
 
     /// Lets the next lane have a session. One that this lane opened is kept only with `keep_new`.
     pub(crate) fn put(&mut self, session: Option<Box<dyn AnySession>>, keep_new: bool) {
-        let mut idle = lock(&self.budget.idle);
+        let mut idle = self.budget.idle.lock();
         if let Some(session) = session.filter(|_| keep_new || self.is_reused) {
             let is_last = self.keeps_last && self.budget.permits.available_permits() + 1 == self.budget.max;
             let deadline = Instant::now() + if is_last { LAST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
@@ -118,7 +118,7 @@ async fn close_idle(budget: Weak<Budget>) {
     loop {
         sleep(IDLE_TIMEOUT).await;
         let Some(budget) = budget.upgrade() else { return };
-        let mut idle = lock(&budget.idle);
+        let mut idle = budget.idle.lock();
         idle.get_or_insert_default().retain(|(deadline, _)| Instant::now() < *deadline);
         if idle.take_if(|idle| idle.is_empty()).is_some() {
             return;

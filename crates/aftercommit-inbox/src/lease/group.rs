@@ -3,15 +3,15 @@
 //! The first lane with a request leads a group, and others join while the previous group commits. So groups grow with the load,
 //! and an idle consumer waits for nothing.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, error::SendError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Acquisition, LeaseKey};
-use crate::panic::lock;
 
 /// The longest wait for the previous group, which may itself wait for a row lock.
 const MAX_WAIT: Duration = Duration::from_millis(50);
@@ -53,7 +53,7 @@ impl<Q, R> Groups<Q, R> {
     /// Joins the open group, or returns a new one that the caller must lead.
     pub(crate) fn join(&self, request: Q) -> (Option<Group<Q, R>>, oneshot::Receiver<R>) {
         let (sender, reply) = oneshot::channel();
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         let sent = match &*open {
             Some(group) => group.send((request, sender)),
             None => Err(SendError((request, sender))),

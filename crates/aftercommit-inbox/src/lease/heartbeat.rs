@@ -14,7 +14,6 @@ use super::stalled::Stalled;
 use super::{Lease, LeaseKey};
 use crate::environment;
 use crate::handler::Handled;
-use crate::panic::lock;
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
 pub(crate) struct Held {
@@ -32,7 +31,7 @@ pub(crate) struct Held {
 /// The leases that a consumer's lanes hold. A lane can outlast a pause, and its lease can expire in a database outage meanwhile. A lane
 /// of the next run must not take that over, because it would repeat the call.
 #[derive(Clone, Default)]
-pub(crate) struct HeldIds(Arc<std::sync::Mutex<HashMap<(ConsumerName, MessageId), usize>>>);
+pub(crate) struct HeldIds(Arc<parking_lot::Mutex<HashMap<(ConsumerName, MessageId), usize>>>);
 
 struct Registration {
     ids: HeldIds,
@@ -41,21 +40,21 @@ struct Registration {
 
 impl HeldIds {
     pub(crate) fn contains(&self, key: &LeaseKey) -> bool {
-        lock(&self.0).contains_key(&(key.consumer.clone(), key.id.clone()))
+        self.0.lock().contains_key(&(key.consumer.clone(), key.id.clone()))
     }
 
     /// Lists a lease until it is dropped.
     pub(crate) fn register(&self, held: Held) -> Held {
         let id = (held.lease.key.consumer.clone(), held.lease.key.id.clone());
         // A renewed lease replaces the expired one, so there are briefly two.
-        *lock(&self.0).entry(id.clone()).or_default() += 1;
+        *self.0.lock().entry(id.clone()).or_default() += 1;
         Held { _registration: Some(Registration { ids: self.clone(), id }), ..held }
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut ids = lock(&self.ids.0);
+        let mut ids = self.ids.0.lock();
         match ids.get_mut(&self.id) {
             Some(count @ 2..) => *count -= 1,
             _ => drop(ids.remove(&self.id)),

@@ -1,15 +1,14 @@
 //! Retries the completion of a successful call. The lane keeps the lease and the result, because a redelivery would repeat the call.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{Next, RetryPolicy, Signal};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::backoff::outage_backoff;
 use crate::job::Failed;
-use crate::panic::lock;
 
 /// However short the retry delays are, a completion outlasts a lock or a deploy of this length.
 const MIN_RETRY_TIME: Duration = Duration::from_mins(1);
@@ -46,7 +45,7 @@ impl Completions {
 
     /// Returns the backoff before the next try, or `None` to dead-letter the message.
     pub(crate) fn after_failure(&self, stalled: &mut Option<Stalled>, failed: &Failed) -> Option<Duration> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.stalled += usize::from(stalled.is_none());
         let stalled = stalled.get_or_insert_with(|| Stalled {
             since: Instant::now(),
@@ -80,7 +79,7 @@ impl Completions {
     }
 
     pub(crate) fn finish(&self, stalled: &mut Option<Stalled>, is_committed: bool) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.committed += u64::from(is_committed);
         if stalled.take().is_some() {
             state.stalled -= 1;

@@ -20,9 +20,6 @@ pub struct DeadLetterFilter {
     pub(crate) limit: Option<usize>,
 }
 
-/// The earlier name of [`DeadLetterFilter`].
-pub use self::DeadLetterFilter as Filter;
-
 impl DeadLetterFilter {
     /// Creates a filter that selects all dead letters.
     #[must_use]

@@ -322,7 +322,7 @@ impl DeadLetters {
         if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
             aftercommit_core::origin::carry(&first, &mut message.headers);
         }
-        let outgoing = self.broker.retry_copy(&self.subscription, message, Duration::ZERO);
+        let outgoing = self.broker.again(&self.subscription, message, Duration::ZERO);
         outgoing.ok_or_else(|| {
             let reason = format!("{} cannot publish to this consumer alone", self.broker.product());
             let destination = self.broker.dead_letter(&self.subscription);

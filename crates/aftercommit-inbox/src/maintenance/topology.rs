@@ -1,13 +1,13 @@
 //! Checks the broker's topology, at startup and periodically.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, BrokerError, Concern, Finding, Severity, Signal, Subscription, inert};
+use parking_lot::Mutex;
 
 use super::{Maintenance, SHORT_INTERVAL};
-use crate::panic::lock;
 
 /// The timeout of one topology check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,13 +42,13 @@ impl TopologyCheck {
             None => self.signal.set_up(),
             Some(finding) => self.signal.set_down(finding.to_string()),
         }
-        let known = std::mem::replace(&mut *lock(&self.known), findings.clone());
+        let known = std::mem::replace(&mut *self.known.lock(), findings.clone());
         let (refused, warned): (Vec<_>, Vec<_>) =
             findings.into_iter().filter(|finding| !known.contains(finding)).partition(is_refusal);
         for finding in &warned {
             // The same missing access affects every queue, so one warning is enough.
             let is_repeated =
-                finding.concern == Concern::Unchecked && !lock(&self.unchecked).insert(finding.what.clone());
+                finding.concern == Concern::Unchecked && !self.unchecked.lock().insert(finding.what.clone());
             if is_repeated {
                 tracing::info!(consumer = %subscription.consumer, "{} is not fully checked either", finding.place);
             } else {

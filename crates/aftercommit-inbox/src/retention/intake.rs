@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
     Acker, Capabilities, Delivery, HeaderValue, Order, Redelivered, Redelivery, SettleError, Settled,
 };
 use async_trait::async_trait;
-
-use crate::panic::lock;
+use parking_lot::Mutex;
 
 /// A source passes on what it has buffered well within this time, once nothing is unsettled.
 const IDLE_TIME: Duration = Duration::from_millis(100);
@@ -74,13 +73,13 @@ impl Intake {
     }
 
     pub(crate) fn set_capabilities(&self, capabilities: &Capabilities) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.counts.prefetch = capabilities.prefetch as u64;
         state.is_fifo = capabilities.order == Order::PerSource;
     }
 
     pub(crate) fn track(self: &Arc<Self>, deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let State { is_enabled: true, counts, is_fifo, unsettled } = &mut *lock(&self.0) else {
+        let State { is_enabled: true, counts, is_fifo, unsettled } = &mut *self.0.lock() else {
             return deliveries;
         };
         let track = |delivery: Delivery| {
@@ -97,7 +96,7 @@ impl Intake {
     }
 
     pub(crate) fn record_loss(&self) {
-        lock(&self.0).counts.losses += 1;
+        self.0.lock().counts.losses += 1;
     }
 
     pub(crate) async fn counts(&self) -> Counts {
@@ -111,7 +110,7 @@ impl Intake {
     }
 
     pub(crate) fn snapshot(&self) -> Counts {
-        let State { counts, unsettled, .. } = &*lock(&self.0);
+        let State { counts, unsettled, .. } = &*self.0.lock();
         Counts { settled: unsettled.first().unwrap_or(counts.received), ..*counts }
     }
 }
@@ -130,7 +129,7 @@ impl Unsettled {
 
 impl Drop for Unsettled {
     fn drop(&mut self) {
-        let mut state = lock(&self.intake.0);
+        let mut state = self.intake.0.lock();
         state.unsettled.remove(self.number);
         state.counts.losses += u64::from(self.is_lost);
     }
@@ -142,6 +141,7 @@ struct Tracked {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Acker for Tracked {
     #[expect(clippy::disallowed_methods, reason = "a decorator only forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {

@@ -1,10 +1,11 @@
 //! Collects librdkafka's log lines, errors and statistics.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
@@ -114,12 +115,12 @@ impl ClientEvents {
     }
 
     pub(crate) fn errors(&self) -> ConnectionErrors {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.errors.lock().clone()
     }
 
     /// Whether all brokers were reported down since the last call. The client repeats the report while it holds.
     pub(crate) fn take_all_down(&self) -> bool {
-        std::mem::take(&mut self.errors.lock().unwrap_or_else(PoisonError::into_inner).all_down)
+        std::mem::take(&mut self.errors.lock().all_down)
     }
 
     pub(crate) fn error_since(&self, since: Instant) -> Option<String> {
@@ -128,7 +129,7 @@ impl ClientEvents {
 
     /// The id that the client has logged for this topic, if that is [enabled](super::topic_ids::enable).
     pub(crate) fn topic_id(&self, topic: &str) -> Option<String> {
-        self.topic_ids.lock().unwrap_or_else(PoisonError::into_inner).get(topic).cloned()
+        self.topic_ids.lock().get(topic).cloned()
     }
 
     /// Whether the client has lost its broker list for good.
@@ -143,7 +144,7 @@ impl ClientEvents {
 
     fn record_error(&self, error: &KafkaError, reason: &str) {
         let Some(code) = error::code(error) else { return };
-        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.errors.lock();
         if code == Code::AllBrokersDown {
             // This error carries only a count, not a cause.
             errors.all_down = true;
@@ -166,10 +167,7 @@ impl ClientContext for ClientEvents {
 
     fn log(&self, level: RDKafkaLogLevel, fac: &str, message: &str) {
         if let Some(IdChange { topic, id, .. }) = IdChange::in_log(fac, message) {
-            self.topic_ids
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(topic.to_owned(), id.to_owned());
+            self.topic_ids.lock().insert(topic.to_owned(), id.to_owned());
         }
         log(level, fac, message);
     }

@@ -1,11 +1,12 @@
 //! Tokens for the SASL mechanism OAUTHBEARER.
 
 use std::error::Error;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{BoxError, Secret};
+use parking_lot::Mutex;
 
 /// A bearer token, as the callback of `Config::with_oauth` returns it.
 #[derive(Clone, Debug)]
@@ -49,8 +50,7 @@ impl crate::Config {
         mut self,
         fetch: impl Fn() -> Result<OAuthToken, BoxError> + Send + Sync + 'static,
     ) -> Self {
-        self.oauth =
-            Some(Tokens { fetch: Arc::new(AssertUnwindSafe(Box::new(fetch))), cached: Arc::default() });
+        self.oauth = Some(Tokens { fetch: Arc::new(fetch), cached: Arc::default() });
         self
     }
 
@@ -67,16 +67,19 @@ impl crate::Config {
     }
 }
 
-type Fetch = Box<dyn Fn() -> Result<OAuthToken, BoxError> + Send + Sync>;
+type Fetch = dyn Fn() -> Result<OAuthToken, BoxError> + Send + Sync;
 
 /// A token callback and its latest result. Clones share it, so that short-lived clients cause no further calls.
 #[derive(Clone)]
 pub(crate) struct Tokens {
-    /// The wrapper keeps `Config` unwind safe.
-    fetch: Arc<AssertUnwindSafe<Fetch>>,
+    fetch: Arc<Fetch>,
     /// With the time at which it is renewed.
     cached: Arc<Mutex<Option<(OAuthToken, SystemTime)>>>,
 }
+
+// These keep `Config` unwind safe. A panic of the callback is caught, and leaves the cache unchanged.
+impl UnwindSafe for Tokens {}
+impl RefUnwindSafe for Tokens {}
 
 impl std::fmt::Debug for Tokens {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -86,7 +89,7 @@ impl std::fmt::Debug for Tokens {
 
 impl Tokens {
     pub(crate) fn current(&self, now: SystemTime) -> Result<OAuthToken, String> {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if let Some((token, _)) = cached.as_ref().filter(|(_, renew_at)| now < *renew_at) {
             return Ok(token.clone());
         }
@@ -108,7 +111,7 @@ impl Tokens {
     fn renew(&self, now: SystemTime) -> Result<(OAuthToken, Duration), String> {
         // A panic would end the thread that polls the client.
         let fetched =
-            catch_unwind(AssertUnwindSafe(&self.fetch.0)).map_err(|_| "the token callback panicked")?;
+            catch_unwind(AssertUnwindSafe(&*self.fetch)).map_err(|_| "the token callback panicked")?;
         let token = fetched.map_err(|error| aftercommit_core::chain(&*error))?;
         let text = token.token.expose();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -140,10 +143,10 @@ mod tests {
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let results = Mutex::new(vec![None, None, Some(("second", 200)), Some(("first", 100))]);
         let fetch = move || {
-            let (text, expiry) = results.lock().unwrap().pop().unwrap().ok_or("unavailable")?;
+            let (text, expiry) = results.lock().pop().unwrap().ok_or("unavailable")?;
             Ok(OAuthToken { token: Secret::new(text), expires_at: at(expiry) })
         };
-        let tokens = Tokens { fetch: Arc::new(AssertUnwindSafe(Box::new(fetch))), cached: Arc::default() };
+        let tokens = Tokens { fetch: Arc::new(fetch), cached: Arc::default() };
         let current = |now| tokens.current(at(now)).map(|token| token.token.expose().to_owned());
         assert_eq!([0, 49, 50, 199].map(|now| current(now).unwrap()), ["first", "first", "second", "second"]);
         assert_eq!(current(200).unwrap_err(), "unavailable");

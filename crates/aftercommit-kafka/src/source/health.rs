@@ -1,6 +1,5 @@
-use std::sync::{Mutex, PoisonError};
-
 use aftercommit_core::Signal;
+use parking_lot::Mutex;
 
 /// The reasons for which a source can be unready, in ascending priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +47,7 @@ impl SourceHealth {
     }
 
     pub(crate) fn reason(&self, aspect: Aspect) -> Option<String> {
-        self.reasons.lock().unwrap_or_else(PoisonError::into_inner)[aspect as usize].clone()
+        self.reasons.lock()[aspect as usize].clone()
     }
 
     pub(crate) fn set_up(&self, aspect: Aspect) {
@@ -56,7 +55,7 @@ impl SourceHealth {
     }
 
     pub(crate) fn set(&self, aspect: Aspect, reason: Option<String>) {
-        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reasons = self.reasons.lock();
         let known = &mut reasons[aspect as usize];
         // The first reason for stopping is the cause; later ones are consequences.
         if aspect != Aspect::End || known.is_none() {

@@ -184,7 +184,7 @@ async fn assert_copied(limit: &'static str, compression: Compression, body: Vec<
     let broker = broker(config()).await;
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let retry = broker.retry_copy(&subscription, message.clone(), Duration::from_secs(30)).unwrap();
+    let retry = broker.again(&subscription, message.clone(), Duration::from_secs(30)).unwrap();
     for to in [retry.destination, broker.dead_letter(&subscription)] {
         send(&*publisher, to, message.clone()).await.unwrap();
     }

@@ -51,7 +51,7 @@ async fn defer(
     delivery: Delivery,
     after: Duration,
 ) -> Instant {
-    let copy = broker.retry_copy(subscription, (*delivery.message).clone(), after).expect("no retry tier");
+    let copy = broker.again(subscription, (*delivery.message).clone(), after).expect("no retry tier");
     let since = Instant::now();
     publisher.publish(copy).await.unwrap();
     ack(delivery).await.unwrap();
@@ -161,7 +161,7 @@ async fn check_member_crash(assignor: Assignor) {
     let numbers: BTreeSet<_> = (0..40).map(|number| number.to_string()).collect();
     for number in &numbers {
         let message = Message::new(number.clone()).with_key(number.clone());
-        publisher.publish(first.retry_copy(&own, message, wait).unwrap()).await.unwrap();
+        publisher.publish(first.again(&own, message, wait).unwrap()).await.unwrap();
     }
     // Publishing may have taken as long as the delay. Anything delivered is unsettled and will be redelivered.
     if let Ok(early) = timeout(SHORT, crashing.recv(1)).await {
@@ -217,12 +217,12 @@ async fn check_recreated_tier(assignor: Assignor) {
     let defer = async |range: std::ops::Range<u32>| {
         for number in range {
             let message = Message::new(number.to_string()).with_key("k");
-            publisher.publish(broker.retry_copy(&own, message, SHORT).unwrap()).await.unwrap();
+            publisher.publish(broker.again(&own, message, SHORT).unwrap()).await.unwrap();
         }
     };
     defer(0..5).await;
     ack_each(take(&mut source, 5).await).await;
-    let tier = broker.retry_copy(&own, Message::default(), SHORT).unwrap().destination.name;
+    let tier = broker.again(&own, Message::default(), SHORT).unwrap().destination.name;
     let deleted = tier.clone();
     server.operate(move |operator| operator.delete_topic(&deleted)).await.unwrap();
     // If it were recreated before the next refresh, the client could not tell it from the old one.
@@ -245,7 +245,7 @@ async fn tier_removed_from_the_policy_is_drained() {
     let before = subscription("tester", &unique("former"));
     broker.declare(&before).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    publisher.publish(broker.retry_copy(&before, Message::new("m"), LONG).unwrap()).await.unwrap();
+    publisher.publish(broker.again(&before, Message::new("m"), LONG).unwrap()).await.unwrap();
     let now = before.clone().with_retry(policy(&[SHORT]));
     let mut source = broker.source(&now).await.unwrap();
     ack(take_one(&mut source).await).await.unwrap();
@@ -262,7 +262,7 @@ async fn start_latest_does_not_skip_waiting_retries() {
     broker.declare(&own).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     publisher.publish(Outgoing::new(Destination::new(&own.source), Message::new("old"))).await.unwrap();
-    publisher.publish(broker.retry_copy(&own, Message::new("waits"), SHORT).unwrap()).await.unwrap();
+    publisher.publish(broker.again(&own, Message::new("waits"), SHORT).unwrap()).await.unwrap();
     for _ in 0..2 {
         let mut source: Box<dyn Source> = broker.source(&own).await.unwrap();
         let delivery = take_one(&mut source).await;
@@ -282,7 +282,7 @@ async fn drained_tiers_can_be_deleted_with_failures_in_the_database() {
     let old = subscription("tester", &unique("drained"));
     let new = old.clone().failures_in_database();
     broker.declare(&old).await.unwrap();
-    let retry = broker.retry_copy(&old, Message::new("retry"), SHORT).unwrap();
+    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
     let tier = retry.destination.name.clone();
     broker.publisher().await.unwrap().publish(retry).await.unwrap();
     let findings = broker.check(&new).await.unwrap();
@@ -315,7 +315,7 @@ async fn drained_tiers_can_be_deleted_after_a_policy_change() {
     let old = subscription("tester", &unique("blocking")).with_retry(policy(&[SHORT]));
     let new = old.clone().with_retry(RetryPolicy::default().blocking_keys());
     broker.declare(&old).await.unwrap();
-    let retry = broker.retry_copy(&old, Message::new("retry"), SHORT).unwrap();
+    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
     let tier = retry.destination.name.clone();
     broker.publisher().await.unwrap().publish(retry).await.unwrap();
     let mut source = broker.source(&new).await.unwrap();

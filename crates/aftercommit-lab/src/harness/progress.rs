@@ -1,9 +1,9 @@
 //! Periodic progress messages, so that a slow run does not look stuck.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, interval_at};
 
 use crate::Watch;
@@ -18,7 +18,7 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn set_activity(&self, what: &'static str) {
-        *self.activity.lock().unwrap_or_else(PoisonError::into_inner) = what;
+        *self.activity.lock() = what;
     }
 
     /// Sets the total number of deliveries so far.
@@ -36,7 +36,7 @@ impl Progress {
                 biased;
                 done = &mut task => return done,
                 _ = ticks.tick() => {
-                    let what = *self.activity.lock().unwrap_or_else(PoisonError::into_inner);
+                    let what = *self.activity.lock();
                     let (deliveries, seconds) = (self.deliveries.load(Ordering::Relaxed), start.elapsed().as_secs());
                     watch.step(&format!("still {what} after {seconds} s, {deliveries} deliveries so far"));
                 }

@@ -2,11 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use aftercommit::core::{Hint, Redelivered};
 use aftercommit::{Lease, Message};
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 use crate::LogLine;
@@ -109,14 +110,14 @@ impl Journal {
     }
 
     pub(crate) fn received(&self, receipt: &Receipt) {
-        lock(&self.0.open).insert(id_of(&receipt.message), receipt.clone());
+        self.0.open.lock().insert(id_of(&receipt.message), receipt.clone());
         self.log(receipt, "info", "received");
     }
 
     /// Logs why a delivery is about to be acknowledged. Returns whether this process ran its handler.
     pub(crate) fn settling(&self, receipt: &Receipt) -> bool {
-        *lock(&self.0.current) = Some(receipt.clone());
-        let fresh = lock(&self.0.handled).remove(&id_of(&receipt.message));
+        *self.0.current.lock() = Some(receipt.clone());
+        let fresh = self.0.handled.lock().remove(&id_of(&receipt.message));
         if fresh {
             self.log(receipt, "info", "business_committed");
         } else {
@@ -139,7 +140,7 @@ impl Journal {
 
     /// Logs the current delivery, if any, and exits without settling, releasing or closing anything.
     pub(crate) fn crash(&self) -> ! {
-        if let Some(receipt) = lock(&self.0.current).take() {
+        if let Some(receipt) = self.0.current.lock().take() {
             self.log(&receipt, "error", "crash_injected");
         }
         std::process::exit(CRASH_EXIT_CODE.into())
@@ -161,12 +162,12 @@ impl Journal {
 
 impl HandlerLog for Journal {
     fn handling(&self, message: &Message) {
-        let receipt = lock(&self.0.open).get(&id_of(message)).cloned();
-        *lock(&self.0.current) = receipt;
+        let receipt = self.0.open.lock().get(&id_of(message)).cloned();
+        *self.0.current.lock() = receipt;
     }
 
     fn handled(&self, message: &Message) {
-        lock(&self.0.handled).insert(id_of(message));
+        self.0.handled.lock().insert(id_of(message));
     }
 }
 
@@ -213,8 +214,4 @@ pub(crate) fn now() -> String {
 fn write(line: &LogLine) {
     // A single write, because stdout is unbuffered during exit and a concurrent thread could leave half a line.
     let _ = std::io::stdout().lock().write_all(format!("{line}\n").as_bytes());
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

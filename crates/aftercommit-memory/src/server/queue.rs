@@ -14,7 +14,7 @@ use crate::server::partition::{Partition, PartitionId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The maximum number of messages, ready or unsettled.
-    pub most: usize,
+    pub max: usize,
     /// What happens when the limit is reached.
     pub overflow: Overflow,
 }
@@ -107,7 +107,7 @@ impl Queue {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.limit.is_some_and(|limit| limit.overflow == Overflow::Refuse && self.entries.len() >= limit.most)
+        self.limit.is_some_and(|limit| limit.overflow == Overflow::Refuse && self.entries.len() >= limit.max)
     }
 
     pub(crate) fn push(
@@ -123,7 +123,7 @@ impl Queue {
             Some(after) => self.put_back_at(now + after, position),
             None => self.put_back(position),
         }
-        while self.limit.is_some_and(|limit| self.entries.len() > limit.most) {
+        while self.limit.is_some_and(|limit| self.entries.len() > limit.max) {
             let Some(oldest) = self.entries.keys().next().copied() else { return };
             self.remove(oldest);
         }

@@ -60,7 +60,7 @@ async fn observer_sees_each_change_with_its_client() {
         });
         let (client, mut source) = join(&broker).await;
         let delay = subscription().retry.tiers()[0];
-        publish(&broker, broker.retry_copy(&subscription(), message("a1"), delay)).await;
+        publish(&broker, broker.again(&subscription(), message("a1"), delay)).await;
         assert_eq!(changes.try_recv(), Ok((broker.client_id(), Change::Stored, QueueKind::RetryTier(delay))));
         let [first] = receive(&mut source, ["a1"]).await;
         first.release(Redelivery::After(delay)).await.unwrap();

@@ -98,7 +98,7 @@ async fn retries_and_replays_reach_the_owner_and_have_their_own_offsets() {
         let (_other, (_, mut owner)) = (join(&broker).await, join(&broker).await);
         publish(&broker, [order("z1")]).await;
         let [unsettled] = receive(&mut owner, ["z1"]).await;
-        publish(&broker, broker.retry_copy(&subscription(), message("z0"), delay)).await;
+        publish(&broker, broker.again(&subscription(), message("z0"), delay)).await;
         assert_eq!(offsets(&broker).await, [(0, 1), (0, 1)]);
         let start = Instant::now();
         let [copy] = receive(&mut owner, ["z0"]).await;
@@ -115,7 +115,7 @@ async fn replays_with_a_recorded_ordering_key_share_a_partition() {
     let broker = broker(Partitioned(2)).await;
     for mut message in ["a1", "z2"].map(message) {
         ordering_key::record(&mut message.headers, b"customer");
-        publish(&broker, broker.retry_copy(&subscription(), message, Duration::ZERO)).await;
+        publish(&broker, broker.again(&subscription(), message, Duration::ZERO)).await;
     }
     assert_eq!(offsets(&broker).await, [(0, 2)]);
 }

@@ -33,7 +33,7 @@ async fn standby_is_healthy_and_due_retry_joins_the_queue_for_the_active_source(
     let broker = broker(SingleActive).await;
     let ((_, mut active), (_, mut standby)) = (join(&broker).await, join(&broker).await);
     let delay = subscription().retry.tiers()[0];
-    publish(&broker, broker.retry_copy(&subscription(), message("a1"), delay)).await;
+    publish(&broker, broker.again(&subscription(), message("a1"), delay)).await;
     tokio::time::advance(delay).await;
     publish(&broker, [order("a2")]).await;
     receive(&mut standby, []).await;

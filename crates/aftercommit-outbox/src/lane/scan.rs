@@ -4,10 +4,11 @@
 //! slow. After such an *exhaustive* scan, claims read only the events that became due since. Full scans continue for a tenth of the
 //! time, to find events that committed late, were held by a dead relay or have been unblocked.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Full scans may take one part in this many of the time.
@@ -86,7 +87,7 @@ impl ScanWindow {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 }
 

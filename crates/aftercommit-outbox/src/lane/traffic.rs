@@ -2,9 +2,10 @@
 //!
 //! Only the lane that has claimed the latest new event polls quickly, so more lanes do not mean more polls.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::store::Claimed;
@@ -46,7 +47,7 @@ impl Traffic {
     }
 
     fn latest(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 }
 

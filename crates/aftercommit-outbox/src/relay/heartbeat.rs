@@ -1,11 +1,12 @@
 //! Reports the relay's state to operators.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
 use aftercommit_core::target::RelayTarget;
 use aftercommit_core::{Fault, Signal, chain, inert};
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,7 @@ impl Heartbeats {
     }
 
     fn describe(&self, previous: &[Condition]) -> RelayHeartbeat {
-        let signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner);
+        let signals = self.signals.lock();
         let not_ready = signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
         let observed = [
             (ConditionKind::NotReady, not_ready),

@@ -62,9 +62,9 @@ pub(crate) struct PruneLimit {
 }
 
 impl PruneLimit {
-    pub(crate) async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
+    pub(crate) async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
         let Some(time) = *self.needed_since.borrow() else { return Ok(0) };
-        self.store.prune_before(time, age, most).await
+        self.store.prune_before(time, age, limit).await
     }
 }
 

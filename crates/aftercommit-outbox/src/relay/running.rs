@@ -53,7 +53,7 @@ impl Running {
     /// Adds a condition of the application to the relay's heartbeats, so that operators see it as not ready while that is down. It
     /// changes neither publishing nor [`health`](Self::health).
     pub fn report_signal(&self, signal: &Signal) {
-        self.reported.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(signal.clone());
+        self.reported.lock().push(signal.clone());
     }
 
     /// Returns a handle for readiness and liveness checks.

@@ -1,10 +1,10 @@
 //! Rate-limits the warnings about refused events, per destination.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::inert;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::store::Claimed;
@@ -31,7 +31,7 @@ impl LogThrottle {
     }
 
     fn is_due(&self, name: &str) -> bool {
-        let mut last_warned = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warned = self.0.lock();
         last_warned.retain(|_, at| at.elapsed() < WARN_INTERVAL);
         if last_warned.len() >= MAX_DESTINATIONS || last_warned.contains_key(name) {
             return false;

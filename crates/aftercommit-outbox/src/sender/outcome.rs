@@ -1,9 +1,9 @@
 //! The publish outcomes of a batch.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::{Destination, PublishError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Progress {
     }
 
     fn outcomes(&self) -> MutexGuard<'_, Vec<PublishOutcome>> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcomes.lock()
     }
 }
 

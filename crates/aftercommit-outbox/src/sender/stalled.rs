@@ -4,10 +4,10 @@
 //! lane](crate::lane::stalled) until they recover.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{Destination, inert};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -146,7 +146,7 @@ impl StalledDestinations {
     }
 
     fn places(&self) -> MutexGuard<'_, HashMap<Place, Stall>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Has only the required methods, like a store written for an earlier release.
+/// Has only the required methods.
 struct Minimal;
 
 #[async_trait]

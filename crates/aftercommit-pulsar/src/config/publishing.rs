@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{between, most};
+use aftercommit_core::settings::{at_most, between};
 
 use super::{Compression, Config};
 
@@ -31,7 +31,7 @@ impl Config {
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the maximum message size in bytes";
         const MIN: usize = 10_000;
-        self.max_message_size = match most(bytes, WHAT, 1_000_000_000)? {
+        self.max_message_size = match at_most(bytes, WHAT, 1_000_000_000)? {
             found if found < MIN => {
                 let because = "the message metadata";
                 return Err(ConfigError::TooSmall { what: WHAT, found, least: MIN, because });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{between, most};
+use aftercommit_core::settings::{at_most, between};
 
 use super::{Config, url};
 
@@ -27,7 +27,7 @@ impl Config {
     /// Fails for 0 and above 10,000.
     pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ConfigError> {
         let found = usize::try_from(partitions).unwrap_or(usize::MAX);
-        most(found, "the number of partitions", 10_000)?;
+        at_most(found, "the number of partitions", 10_000)?;
         self.partitions = Some(partitions);
         Ok(self)
     }

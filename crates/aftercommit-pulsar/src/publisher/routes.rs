@@ -4,9 +4,10 @@
 //! checked before sending, and the limit is fetched again after each rejection.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -60,7 +61,7 @@ impl Routes {
     }
 
     fn route(&self, topic: &Topic) -> Arc<Route> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some(route) = known.get(topic) {
             return Arc::clone(route);
         }
@@ -76,7 +77,7 @@ impl Routes {
 impl Route {
     /// The cached value. A stale one is returned too, and refreshed in the background.
     fn known(self: &Arc<Self>, config: &Arc<Config>) -> Option<Target> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let found = known.as_mut()?;
         if found.at.elapsed() > config.partitions_refresh {
             found.at = Instant::now();
@@ -116,11 +117,11 @@ impl Route {
 
     fn store(&self, target: Option<Target>) {
         let known = target.map(|target| Cached { target, at: Instant::now() });
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known;
+        *self.known.lock() = known;
     }
 
     fn is_younger_than(&self, oldest: Duration) -> bool {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known.is_some_and(|known| known.at.elapsed() < oldest)
     }
 }

@@ -4,9 +4,10 @@
 //! would be lost.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::{Destination, Subscription};
+use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -37,7 +38,7 @@ struct Check {
 impl RequiredSubscriptions {
     /// Records that publishes to `to` require this consumer's subscription.
     pub(crate) fn register(&self, config: &Config, owner: &Subscription, to: Destination) -> Destination {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         // An invalid name is not recorded, because publishing to it fails anyway.
         if !known.contains_key(&to.name)
             && let Some(topic) = Topic::parse(&to.name, config)
@@ -54,7 +55,7 @@ impl RequiredSubscriptions {
     }
 
     pub(super) fn get(&self, to: &Destination) -> Option<Arc<RequiredSubscription>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&to.name).map(Arc::clone)
+        self.0.lock().get(&to.name).map(Arc::clone)
     }
 }
 

@@ -4,10 +4,10 @@
 //! be published, because the library's messages have no fields for their metadata.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::SourceError;
 use aftercommit_core::budget::{Budget, Stored};
+use parking_lot::{Mutex, MutexGuard};
 use pulsar::consumer::Message;
 use pulsar::proto::MessageMetadata;
 
@@ -119,7 +119,7 @@ impl Chunks {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use aftercommit_core::Signal;
+use parking_lot::Mutex;
 
 use crate::topic::Topic;
 
@@ -55,7 +55,7 @@ impl SourceHealth {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) {
-        let mut reasons = self.reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reasons = self.reasons.lock();
         change(&mut reasons);
         // The empty key, which `close` uses, sorts first.
         match reasons.values().next() {

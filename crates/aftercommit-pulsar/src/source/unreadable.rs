@@ -5,9 +5,9 @@
 //! message.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -28,7 +28,7 @@ pub(super) struct Unreadable {
 
 impl Unreadable {
     pub(super) fn report(&self, cause: String) {
-        *self.cause.lock().unwrap_or_else(PoisonError::into_inner) = Some(cause);
+        *self.cause.lock() = Some(cause);
         self.reported.notify_one();
     }
 
@@ -49,7 +49,7 @@ impl Unreadable {
         let SubscriptionSpec { config, topic, subscription, .. } = spec;
         let mut bound = None;
         loop {
-            let cause = self.cause.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let cause = self.cause.lock().take();
             if let Some(cause) = cause {
                 health.set_unreadable(topic, Some(reason(spec, &cause)));
                 bound = None;

@@ -2,8 +2,8 @@
 
 use std::cell::OnceCell;
 
+use aftercommit_core::tls::provider;
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
-use rustls::crypto::{CryptoProvider, ring};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 use ureq::http::{HeaderMap, Method, Request, Response, StatusCode, header};
@@ -48,11 +48,8 @@ pub(crate) async fn with_api<T: Send + 'static>(
 }
 
 impl Api {
-    #[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
     fn new(config: &Config, token: Option<Secret>) -> Result<Self, BrokerError> {
-        let provider =
-            CryptoProvider::get_default().cloned().unwrap_or_else(|| ring::default_provider().into());
-        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider);
+        let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider());
         if let Some(path) = &config.authority {
             let pem = std::fs::read(path).map_err(|error| {
                 let reason = format!("failed to read {}: {error}", path.display());

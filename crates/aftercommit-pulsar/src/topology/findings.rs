@@ -21,11 +21,12 @@ pub(super) fn source(
     config: &Config,
     prefetch: Option<u16>,
 ) -> Vec<Finding> {
-    let overridable = |Finding { place, what, mend: fix, .. }| {
+    let overridable = |finding: Finding| {
+        let fix = finding.fix().to_owned();
         if config.accept_message_loss {
-            Finding::risk(place, what, fix)
+            Finding::risk(finding.place, finding.what, fix)
         } else {
-            Finding::refuse(place, what, format!("{fix}, or set accept_message_loss=true"))
+            Finding::refuse(finding.place, finding.what, format!("{fix}, or set accept_message_loss=true"))
         }
     };
     let mut found: Vec<_> = unread(place, settings).into_iter().map(overridable).collect();

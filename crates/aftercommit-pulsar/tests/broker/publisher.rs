@@ -329,7 +329,7 @@ async fn retry_or_dead_letter_without_a_subscription_is_refused() {
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let dead_letter = || Outgoing::new(broker.dead_letter(&subscription), Message::new("dead letter"));
-    let retry = || broker.retry_copy(&subscription, Message::new("again"), Duration::ZERO).unwrap();
+    let retry = || broker.again(&subscription, Message::new("again"), Duration::ZERO).unwrap();
     for outgoing in [&dead_letter as &(dyn Fn() -> Outgoing + Sync), &retry] {
         publisher.publish(outgoing()).await.unwrap();
         let topic = outgoing().destination.name;

@@ -49,7 +49,7 @@ async fn subscription_starts_at_the_earliest_message_and_accepts_any_name() {
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let (source, dead) = (subscription.source.clone(), broker.dead_letter(&subscription).name);
-    let retry = broker.retry_copy(&subscription, Message::default(), Duration::ZERO).unwrap();
+    let retry = broker.again(&subscription, Message::default(), Duration::ZERO).unwrap();
     assert!(dead.ends_with(".bil_2fling_20_c3_a9.dead"), "{dead}");
     let entries = operate(move |operator| {
         let backlog = operator.backlog(&source, "bil_2fling_20_c3_a9")?.entries;

@@ -1,8 +1,7 @@
 //! A source's health. Reads and writes are tracked separately: a readable table may still be unwritable.
 
-use std::sync::{Mutex, PoisonError};
-
 use aftercommit_core::{BoxError, Signal, chain};
+use parking_lot::Mutex;
 
 use super::fetch::Fetched;
 
@@ -58,7 +57,7 @@ impl SourceHealth {
 
     /// Whether the last write failed.
     pub(super) fn cannot_write(&self) -> bool {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).writing.is_some()
+        self.state.lock().writing.is_some()
     }
 
     pub(super) fn end(&self) {
@@ -66,7 +65,7 @@ impl SourceHealth {
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         change(&mut state);
         let reason = match &*state {
             State { ended: true, .. } => Some("closed".to_owned()),

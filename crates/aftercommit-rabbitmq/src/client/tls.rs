@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::tls::provider;
 use rustls_connector::rustls::ClientConfig;
-use rustls_connector::rustls::crypto::{CryptoProvider, ring};
 use rustls_connector::rustls::pki_types::pem::PemObject;
 use rustls_connector::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls_connector::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -59,11 +59,6 @@ pub(crate) fn management(config: &Config, is_https: bool) -> Result<TlsConfig, C
         tls = tls.client_cert(Some(ClientCert::new_with_certs(&convert(&identity.cert), key)));
     }
     Ok(tls.build())
-}
-
-#[expect(deprecated, reason = "the only other provider, aws-lc-rs, is banned in deny.toml")]
-fn provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()))
 }
 
 /// The system's certificates, of which a container may have none, and those of `cacertfile`.

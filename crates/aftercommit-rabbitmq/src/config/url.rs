@@ -50,7 +50,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         return Err(ConfigError::TooLarge {
             what: "the virtual host's name",
             found: config.vhost.len(),
-            most: 255,
+            max: 255,
         });
     }
     query(url, config)

@@ -2,11 +2,12 @@
 //!
 //! Released deliveries stay here, because requeueing counts against a quorum queue's delivery limit.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::budget::{Budget, Buffered};
 use aftercommit_core::{Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -123,6 +124,6 @@ impl DeliveryBuffer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting<Item, Instant>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }

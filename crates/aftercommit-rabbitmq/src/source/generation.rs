@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{RwLockReadGuard, oneshot};
 
@@ -95,7 +96,7 @@ impl Generation {
     }
 
     fn queued(&self) -> MutexGuard<'_, Vec<(u64, Reply)>> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queued.lock()
     }
 
     /// Records a delivery as unacknowledged.
@@ -114,7 +115,7 @@ impl Generation {
     }
 
     pub(super) fn unacked(&self) -> MutexGuard<'_, BTreeMap<u64, Option<Arc<Kept>>>> {
-        self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unacked.lock()
     }
 
     pub(super) const fn channel(&self) -> &Channel {

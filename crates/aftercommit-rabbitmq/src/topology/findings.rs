@@ -162,11 +162,12 @@ pub(super) fn without_policies(queue: &Queue<'_>, limit: DeliveryLimit) -> Vec<F
 /// Turns a source's refusals into warnings if the loss is accepted, and otherwise names the setting that accepts it.
 pub(super) fn overridable(mut findings: Vec<Finding>, is_accepted: bool) -> Vec<Finding> {
     for finding in findings.iter_mut().filter(|finding| finding.severity == Severity::Refuse) {
-        match is_accepted {
-            true => finding.severity = Severity::Warn,
-            false => {
-                finding.mend.push_str("; or accept the risk with accept_lossy_queue=true in the broker URL")
-            }
+        if is_accepted {
+            finding.severity = Severity::Warn;
+        } else {
+            let fix = finding.fix();
+            finding
+                .set_fix(format!("{fix}; or accept the risk with accept_lossy_queue=true in the broker URL"));
         }
     }
     findings

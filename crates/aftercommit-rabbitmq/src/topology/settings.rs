@@ -1,8 +1,9 @@
 //! What is known about a queue's settings, from the management API, its declaration and the configuration.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -106,8 +107,6 @@ impl QueueSettings {
     }
 
     fn remembered<T>(&self, queue: &str, access: impl FnOnce(&mut Remembered) -> T) -> T {
-        access(
-            self.queues.lock().unwrap_or_else(PoisonError::into_inner).entry(queue.to_owned()).or_default(),
-        )
+        access(self.queues.lock().entry(queue.to_owned()).or_default())
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn tiers(subscription: &Subscription) -> Result<Vec<Tier>, ConfigErro
         let too_large = |_| ConfigError::TooLarge {
             what: "a retry delay in milliseconds",
             found: usize::try_from(found).unwrap_or(usize::MAX),
-            most: usize::try_from(MAX_TTL).unwrap_or(usize::MAX),
+            max: usize::try_from(MAX_TTL).unwrap_or(usize::MAX),
         };
         tiers.push(Tier {
             queue: tier_queue(subscription, delay),
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(tiers(&subscription([longest])).unwrap()[0].ttl, MAX_TTL);
         for longer in [longest + Duration::from_nanos(1), Duration::MAX] {
             let error = tiers(&subscription([longer])).unwrap_err();
-            assert!(matches!(error, ConfigError::TooLarge { most: 4_294_967_295, .. }), "{error:?}");
+            assert!(matches!(error, ConfigError::TooLarge { max: 4_294_967_295, .. }), "{error:?}");
         }
     }
 }

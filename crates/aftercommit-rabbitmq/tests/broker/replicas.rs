@@ -38,10 +38,8 @@ async fn tiers_and_dead_letters_inherit_the_number_of_replicas() {
     {
         let queue = Queue::with(first, "replicas", None).await;
         broker(later).await.declare(&queue.subscription).await.unwrap();
-        let tier = queue
-            .broker
-            .retry_copy(&queue.subscription, Message::default(), Duration::from_secs(30))
-            .unwrap();
+        let tier =
+            queue.broker.again(&queue.subscription, Message::default(), Duration::from_secs(30)).unwrap();
         for to in [tier.destination, queue.broker.dead_letter(&queue.subscription)] {
             assert_eq!(management::arguments(&to.routing_key)["x-quorum-initial-group-size"], expected);
         }

@@ -103,7 +103,7 @@ impl Drop for Queue {
     fn drop(&mut self) {
         let Self { broker, subscription } = self;
         let tiers = subscription.retry.tiers().into_iter();
-        let tiers = tiers.filter_map(|tier| broker.retry_copy(subscription, Message::default(), tier));
+        let tiers = tiers.filter_map(|tier| broker.again(subscription, Message::default(), tier));
         let queues = [subscription.source.clone(), broker.dead_letter(subscription).routing_key]
             .into_iter()
             .chain(tiers.map(|outgoing| outgoing.destination.routing_key))

@@ -37,7 +37,7 @@ async fn queue(label: &str, delays: &[Duration]) -> Queue {
 fn retry_of(queue: &Queue, message: &Message, after: Duration) -> Outgoing {
     let consumer = queue.subscription.consumer.clone();
     let marked = Diagnostics::new(consumer, FailureClass::Transient, "busy").mark(message);
-    queue.broker.retry_copy(&queue.subscription, marked, after).unwrap()
+    queue.broker.again(&queue.subscription, marked, after).unwrap()
 }
 
 /// How often the broker reports having dead-lettered the message.
@@ -190,7 +190,7 @@ async fn headers_that_outgrow_a_frame_in_a_tier_arrive_intact() {
     let trace = "x".repeat(130_900);
     let mut big = Message::new("big");
     big.headers.set("stacktrace", trace.as_str());
-    publisher.publish(queue.broker.retry_copy(&queue.subscription, big, SHORT).unwrap()).await.unwrap();
+    publisher.publish(queue.broker.again(&queue.subscription, big, SHORT).unwrap()).await.unwrap();
     let delivery = take_one(&mut source).await;
     assert!(delivery.message.headers.get("stacktrace").and_then(HeaderValue::as_str) == Some(&trace));
     assert!(delivery.message.commands.get("x-death").is_some());

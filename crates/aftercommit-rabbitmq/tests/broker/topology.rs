@@ -150,7 +150,7 @@ async fn existing_source_queue_is_used_unchanged() {
         broker.declare(&subscription).await.unwrap();
         let findings = broker.check(&subscription).await.unwrap();
         assert!(findings.iter().all(|finding| finding.severity != Severity::Refuse), "{findings:?}");
-        let sent = broker.retry_copy(&subscription, Message::new("body"), Duration::ZERO).unwrap();
+        let sent = broker.again(&subscription, Message::new("body"), Duration::ZERO).unwrap();
         broker.publisher().await.unwrap().publish(sent).await.unwrap();
         let received = broker.source(&subscription).await.unwrap().recv(1).await.unwrap().into_vec();
         assert_eq!(received[0].message.body.as_deref(), Some(&b"body"[..]));

@@ -1,9 +1,10 @@
 //! Sends the messages of one key in the order of their calls. The proxy handles concurrent requests in any order.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 type Turn = tokio::sync::Mutex<()>;
@@ -16,7 +17,7 @@ impl Turns {
     /// Waits until every earlier caller with this topic and key has dropped its guard. Cancel safe.
     pub(super) async fn wait(&self, topic: &str, key: &Bytes) -> OwnedMutexGuard<()> {
         let turn = {
-            let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut turns = self.0.lock();
             // Only before the map would grow, so that the cost per call is constant.
             if turns.len() == turns.capacity() {
                 turns.retain(|_, turn| turn.strong_count() > 0);
@@ -44,7 +45,7 @@ mod tests {
         for number in 0..1000 {
             assert!(turns.wait("b", &number.to_string().into()).now_or_never().is_some());
         }
-        assert!(turns.0.lock().unwrap().len() < 16);
+        assert!(turns.0.lock().len() < 16);
         assert!(
             turns.wait("b", &key).now_or_never().is_some() && turns.wait("a", &key).now_or_never().is_none()
         );

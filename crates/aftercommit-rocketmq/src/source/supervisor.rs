@@ -147,10 +147,10 @@ impl Supervisor {
                 self.shared.health.set_up(&format!("topic {}", self.subscribed.topic));
             }
             Err(error) if error.is_missing_topic() => {
-                let Finding { place, what, mend, .. } = self.subscribed.missing(&self.shared.client.config);
+                let missing = self.subscribed.missing(&self.shared.client.config);
                 // Leases end first, and the signal never passes through "up".
                 self.feeds.values().for_each(|entry| entry.feed.removed.cancel());
-                self.shared.health.set_down(&place, &format!("{what} ({mend})"));
+                self.shared.health.set_down(&missing.place, &format!("{} ({})", missing.what, missing.fix()));
                 self.remove_feeds(&[]);
             }
             Err(error) => tracing::debug!(%error, "failed to refresh a route"),

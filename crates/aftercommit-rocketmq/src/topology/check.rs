@@ -109,7 +109,7 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
         .await
         .unwrap_or_else(|error| vec![super::unread::unknown(&names.source.place(), &error)]);
     findings.extend(held.into_iter().map(|found| match found.severity {
-        Severity::Refuse => Finding::risk(found.place, found.what, found.mend),
+        Severity::Refuse => Finding::risk(&found.place, &found.what, found.fix()),
         _ => found,
     }));
     // The caller reports a lack of access to the brokers.

@@ -1,9 +1,9 @@
 //! Tells a deleted topic from one whose brokers are unavailable. The name server has no route for either.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::SourceState;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Admin;
 use super::admin::Master;
@@ -38,6 +38,6 @@ impl KnownMasters {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<Master>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

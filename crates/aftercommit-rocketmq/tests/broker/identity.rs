@@ -56,7 +56,7 @@ async fn copies_preserve_keys_and_properties_that_the_proxy_refuses() {
     for properties in [&[("KEYS", "a\tb c")][..], &[("KEYS", &*long)], &[("note", &*long)], &many] {
         send_batch(&url, &subscription.source, 0, true, &[("x", properties)]).await;
         let original = consume(&mut source).await;
-        let retry = broker.retry_copy(&subscription, Message::clone(&original), Duration::ZERO).unwrap();
+        let retry = broker.again(&subscription, Message::clone(&original), Duration::ZERO).unwrap();
         publish(&*broker, retry.destination, retry.message).await.unwrap();
         let retried = Message::clone(&*consume(&mut source).await);
         publish(&*broker, broker.dead_letter(&subscription), retried).await.unwrap();
@@ -75,7 +75,7 @@ async fn retries_of_one_message_that_are_due_together_all_return() {
     send(&*broker, &subscription, Message::new("x").with_id("evt-1")).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let original = Message::clone(&*consume(&mut source).await);
-    let mut retry = broker.retry_copy(&subscription, original, Duration::ZERO).unwrap();
+    let mut retry = broker.again(&subscription, original, Duration::ZERO).unwrap();
     let due = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(8);
     retry.message.native.set("delivery_timestamp", i64::try_from(due.as_millis()).unwrap());
     for _ in 0..3 {

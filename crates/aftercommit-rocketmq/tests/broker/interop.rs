@@ -60,7 +60,7 @@ async fn body_compressed_by_the_classic_client_is_readable_and_retriable() {
     assert!(body(&message) == text && message.headers.is_empty(), "{:?}", message.headers);
 
     message.body = Some(text.repeat(500).into());
-    let retry = broker.retry_copy(&subscription, message, Duration::from_secs(1)).unwrap();
+    let retry = broker.again(&subscription, message, Duration::from_secs(1)).unwrap();
     publish(&*broker, retry.destination, retry.message).await.unwrap();
     assert!(body(&*consume(&mut source).await) == text.repeat(500));
 }

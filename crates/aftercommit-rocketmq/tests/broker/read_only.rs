@@ -28,7 +28,7 @@ async fn only_the_source_is_declared_and_unreadable_messages_are_delivered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_retry_topic_is_drained() {
     let (broker, subscription) = declared(&shared_url("")).await;
-    let retry = broker.retry_copy(&subscription, Message::new("waited"), Duration::from_secs(1)).unwrap();
+    let retry = broker.again(&subscription, Message::new("waited"), Duration::from_secs(1)).unwrap();
     publish(&*broker, retry.destination, retry.message).await.unwrap();
     let mut source = broker.source(&subscription.failures_in_database()).await.unwrap();
     assert_eq!(body(&*consume(&mut source).await), "waited");

@@ -116,7 +116,7 @@ async fn tag_filter_applies_to_the_source_but_not_to_retries() {
     for tag in ["created", "paid"] {
         assert_eq!(consume(&mut source).await.origin.routing_key.as_deref(), Some(tag));
     }
-    let replay = broker.retry_copy(&subscription, Message::new("replayed"), Duration::ZERO).unwrap();
+    let replay = broker.again(&subscription, Message::new("replayed"), Duration::ZERO).unwrap();
     publish(&*broker, replay.destination, replay.message).await.unwrap();
     assert_eq!(body(&*consume(&mut source).await), "replayed");
 }

@@ -80,9 +80,9 @@ pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Ve
     Ok(cancelled)
 }
 
-fn select(dialect: &Dialect, columns: &str, Batch { filter, after, most, .. }: &Batch) -> String {
+fn select(dialect: &Dialect, columns: &str, Batch { filter, after, limit, .. }: &Batch) -> String {
     let matches = matching(dialect, filter);
-    let limit = row_limit(*most);
+    let limit = row_limit(*limit);
     format!(
         "SELECT {columns} FROM {{scheduled}} WHERE {matches} AND position > {after} ORDER BY position LIMIT {limit}"
     )
@@ -107,7 +107,7 @@ async fn cancel_on_mysql(db: &dyn Database, mut left: Batch) -> Result<Vec<Row>,
         );
         let locked = db.write(CANCELLING, &lock, &[]).await?;
         left.after = last;
-        left.most -= locked.len();
+        left.limit -= locked.len();
         cancelled.extend(locked);
     }
     let delete = dialect.delete("{scheduled}", "PRIMARY", "event_id", cancelled.iter().map(id));

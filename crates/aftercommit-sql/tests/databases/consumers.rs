@@ -30,7 +30,7 @@ fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<AnyStore> {
 
 async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message) {
     broker.declare(subscription).await.unwrap();
-    let outgoing = broker.retry_copy(subscription, message, Duration::ZERO).unwrap();
+    let outgoing = broker.again(subscription, message, Duration::ZERO).unwrap();
     broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
 }
 

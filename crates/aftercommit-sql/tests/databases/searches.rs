@@ -89,14 +89,14 @@ async fn events_are_found_by_their_key_and_cancelled_in_batches<
         Vec::from_iter(groups.iter().map(|it| (&*it.destination, it.events))),
         [("mail", 1), ("orders", 2)]
     );
-    let mut batch = Batch { filter, after: 0, most: 1, dry_run: true };
+    let mut batch = Batch { filter, after: 0, limit: 1, dry_run: true };
     let first = outbox.cancel_scheduled(&batch).await.unwrap().remove(0);
     assert_eq!((&*first.id, first.next_attempt_at.unwrap().unix_timestamp()), ("z", 4_102_444_800));
     (batch.after, batch.dry_run, batch.filter.status) = (first.position, false, Some(Status::Failed));
     assert_eq!(ids(outbox.cancel_scheduled(&batch).await), [""; 0]);
     batch.filter.status = None;
     assert_eq!(ids(outbox.cancel_scheduled(&batch).await), ["x"]);
-    (batch.after, batch.most) = (0, usize::MAX);
+    (batch.after, batch.limit) = (0, usize::MAX);
     let (one, other) = tokio::join!(outbox.cancel_scheduled(&batch), outbox.cancel_scheduled(&batch));
     assert_eq!([ids(one), ids(other)].concat(), ["z", "w"]);
     assert_eq!(ids(outbox.list_scheduled(&OutboxFilter::default(), 9).await), ["y"]);

@@ -1,7 +1,8 @@
 //! Group commit: concurrent writes share one transaction and one disk sync.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::MutexGuard;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::oneshot;
 
@@ -69,7 +70,7 @@ impl File {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     async fn commit(&self, mut jobs: Vec<Box<dyn Job>>) {

@@ -76,10 +76,7 @@ async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
     let consumer = shop.consumer(&fixed).await;
     let message = Message::new("{}").with_id("evt-1");
     let publisher = shop.broker.publisher().await.unwrap();
-    publisher
-        .publish(shop.broker.retry_copy(&subscription(), message, Duration::ZERO).unwrap())
-        .await
-        .unwrap();
+    publisher.publish(shop.broker.again(&subscription(), message, Duration::ZERO).unwrap()).await.unwrap();
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
     shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
     fixed.store(true, Ordering::SeqCst);

@@ -1,9 +1,10 @@
 //! Decides when the result of an `ack` means that a message is confirmed.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::{Settled, Settlement};
+use parking_lot::Mutex;
 
 use crate::ack_window::AckWindow;
 use crate::meter::Meter;
@@ -44,7 +45,7 @@ impl Tally {
     /// Numbers a delivery.
     pub(super) fn deliver(&self, sent_at: u64) -> i64 {
         let Some(in_order) = &self.in_order else { return 0 };
-        let mut in_order = locked(in_order);
+        let mut in_order = in_order.lock();
         let number = in_order.next;
         in_order.next += 1;
         in_order.ack_window.deliver(number, sent_at);
@@ -61,7 +62,7 @@ impl Tally {
         let Some(in_order) = &self.in_order else {
             return self.acked_individually(ack_number, sent_at, settled);
         };
-        let mut in_order = locked(in_order);
+        let mut in_order = in_order.lock();
         if !in_order.ack_window.settle(number) {
             return;
         }
@@ -71,7 +72,7 @@ impl Tally {
     }
 
     fn acked_individually(&self, ack_number: u64, sent_at: u64, settled: Settled) {
-        let mut staged = locked(&self.staged);
+        let mut staged = self.staged.lock();
         if settled == Settled::Staged {
             return staged.push((ack_number, sent_at));
         }
@@ -80,10 +81,6 @@ impl Tally {
         }
         self.meter.confirmed(sent_at);
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The simulated application: the shipped consumer, with a handler that calls a dependency and writes one row.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
@@ -11,10 +11,11 @@ use aftercommit_inbox::{
 };
 use aftercommit_model_store::{Connection, ModelStore};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
+use super::World;
 use super::process::Process;
 use super::recorder::Recorder;
-use super::{World, lock};
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Mode, RETENTION, Settings};
@@ -37,17 +38,17 @@ struct State {
 
 impl Application {
     pub(super) fn mark_published(&self, number: usize) {
-        lock(&self.0).unrepaired.insert(number);
+        self.0.lock().unrepaired.insert(number);
     }
 
     /// Makes all messages so far good.
     pub(super) fn repair(&self) {
-        lock(&self.0).unrepaired.clear();
+        self.0.lock().unrepaired.clear();
     }
 
     /// Returns `true` the first `times` for each message.
     fn fails(&self, number: usize, times: u32) -> bool {
-        *lock(&self.0).failures.entry(number).and_modify(|failures| *failures += 1).or_insert(1) <= times
+        *self.0.lock().failures.entry(number).and_modify(|failures| *failures += 1).or_insert(1) <= times
     }
 }
 
@@ -130,7 +131,7 @@ impl Drop for CallGuard<'_> {
 impl Billing {
     fn identify(&self, message: &Message) -> Result<(usize, Behaviour), Failure> {
         let number = number_of(message).ok_or_else(|| Failure::poison("the message has lost its id"))?;
-        let is_repaired = !lock(&self.world.application.0).unrepaired.contains(&number);
+        let is_repaired = !self.world.application.0.lock().unrepaired.contains(&number);
         Ok((
             number,
             if is_repaired {

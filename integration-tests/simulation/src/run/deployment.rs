@@ -1,7 +1,7 @@
 //! Starts, replaces and probes the instances, as an orchestrator does.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit::{Service, ServiceError};
@@ -10,11 +10,12 @@ use aftercommit_core::environment::Environment as _;
 use aftercommit_inbox::ConsumerError;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_model_store::ModelStore;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::process::Process;
-use super::{World, application, lock};
+use super::{World, application};
 use crate::history::{Exit, Health, Kind};
 use crate::scenario::settings::Settings;
 
@@ -53,18 +54,18 @@ impl Deployment {
     }
 
     pub(super) fn settings(&self) -> Settings {
-        lock(&self.0).settings
+        self.0.lock().settings
     }
 
     /// Begins to replace the instances, one at a time where the settings allow that.
     pub(super) fn deploy(&self, settings: Settings) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         (state.settings, state.first_current) = (settings, state.launched);
         state.stop_outdated();
     }
 
     pub(super) fn select(&self, target: usize) -> Option<Arc<Instance>> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         Some(Arc::clone(&state.instances[target.checked_rem(state.instances.len())?].0))
     }
 
@@ -78,7 +79,7 @@ impl Deployment {
 
 pub(super) async fn supervise(world: Arc<World>) {
     loop {
-        lock(&world.deployment.0).reconcile(&world);
+        world.deployment.0.lock().reconcile(&world);
         sleep(INTERVAL).await;
     }
 }

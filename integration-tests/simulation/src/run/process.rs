@@ -4,17 +4,17 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use aftercommit_core::BoxFuture;
 use aftercommit_core::environment::{self, Environment};
+use parking_lot::Mutex;
 use rand::Rng;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::lock;
 use super::recorder::{RUNNING, Recorder};
 use crate::history::{Exit, Kind};
 
@@ -65,19 +65,19 @@ impl Process {
     }
 
     pub(super) fn freeze(&self) {
-        lock(&self.state).suspended.get_or_insert_default();
+        self.state.lock().suspended.get_or_insert_default();
     }
 
     pub(super) fn resume(&self) {
-        lock(&self.state).suspended.take().into_iter().flatten().for_each(Waker::wake);
+        self.state.lock().suspended.take().into_iter().flatten().for_each(Waker::wake);
     }
 
     pub(super) fn is_frozen(&self) -> bool {
-        lock(&self.state).suspended.is_some()
+        self.state.lock().suspended.is_some()
     }
 
     fn may_run(&self, context: &Context<'_>) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(suspended) = &mut state.suspended {
             suspended.push(context.waker().clone());
             return false;

@@ -2,14 +2,13 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::SeedableRng as _;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use super::lock;
 use crate::history::{Event, Kind, Step};
 use crate::scenario::Random;
 use crate::scenario::faults::Fault;
@@ -54,11 +53,11 @@ impl Recorder {
     }
 
     pub(super) fn random(&self) -> MutexGuard<'_, Random> {
-        lock(&self.random)
+        self.random.lock()
     }
 
     pub(super) fn record(&self, instance: Option<usize>, kind: Kind) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         match kind {
             Kind::FaultBegan(fault) => state.active.push(fault),
             Kind::FaultEnded(fault) => state.active.retain(|active| *active != fault),
@@ -74,18 +73,18 @@ impl Recorder {
     }
 
     pub(super) fn is_active(&self, fault: Fault) -> bool {
-        lock(&self.state).active.contains(&fault)
+        self.state.lock().active.contains(&fault)
     }
 
     pub(super) fn idle_for(&self) -> Duration {
-        self.began.elapsed() - lock(&self.state).events.last().map_or(Duration::ZERO, |event| event.at)
+        self.began.elapsed() - self.state.lock().events.last().map_or(Duration::ZERO, |event| event.at)
     }
 
     pub(super) fn is_applied(&self, number: usize) -> bool {
-        lock(&self.state).applied.contains(&number)
+        self.state.lock().applied.contains(&number)
     }
 
     pub(super) fn take(&self) -> Vec<Event> {
-        std::mem::take(&mut lock(&self.state).events)
+        std::mem::take(&mut self.state.lock().events)
     }
 }

@@ -1,17 +1,17 @@
 //! The broker and the database, and the recording of what they see.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Broker as _, Delay};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_memory::{self as memory, Activity, MemoryBroker, QueueKind};
 use aftercommit_model_store::{Change, ClientId, Database, Loss, ModelStore, Reply, Statement};
+use parking_lot::Mutex;
 use rand::RngExt as _;
 
-use super::lock;
 use super::recorder::{RUNNING, Recorder};
 use crate::history::{Kind, Step};
 use crate::scenario::Scenario;
@@ -68,13 +68,13 @@ impl Servers {
 
     pub(super) fn connect_broker(&self, instance: usize) -> MemoryBroker {
         let broker = self.broker.connect();
-        lock(&self.broker_clients).insert(broker.client_id(), instance);
+        self.broker_clients.lock().insert(broker.client_id(), instance);
         broker
     }
 
     pub(super) fn connect_database(&self, instance: Option<usize>) -> ModelStore {
         let store = self.database.connect(POOL_SIZE);
-        lock(&self.database_clients).extend(instance.map(|instance| (store.client_id(), instance)));
+        self.database_clients.lock().extend(instance.map(|instance| (store.client_id(), instance)));
         store
     }
 
@@ -108,7 +108,7 @@ impl Servers {
                 }
                 _ => return,
             };
-            let instance = lock(&instances).get(client).copied();
+            let instance = instances.lock().get(client).copied();
             let step = match (change, instance) {
                 (memory::Change::Stored, None) if *client == producer => Step::Published,
                 (memory::Change::Stored, None) if entry.kind != QueueKind::DeadLetters => Step::Replayed,
@@ -129,7 +129,7 @@ impl Servers {
     fn observe_database(&self, recorder: Arc<Recorder>) {
         let instances = Arc::clone(&self.database_clients);
         self.database.set_observer(move |client, change| {
-            let instance = lock(&instances).get(&client).copied();
+            let instance = instances.lock().get(&client).copied();
             let (id, step) = match change {
                 Change::Write { value } => (value, Step::Applied),
                 Change::WriteLost { value, timed_out } => (value, Step::WriteLost { timed_out }),

@@ -64,7 +64,6 @@ forward! {
     }
     async fn record(db: &mut AnySession => typed_connection, effect: &Effect) -> Result<(), Failure>;
     async fn abort_transaction(db: &mut AnySession => typed_connection) -> Result<(), Failure>;
-    async fn stumble(db: &mut AnySession => typed_connection) -> Result<(), Failure>;
     async fn raw(db: &mut AnySession => typed_connection, sql: &'static str) -> Result<(), Failure>;
     async fn effects() -> Result<Vec<Effect>>;
     async fn handled() -> Result<Vec<(String, String)>>;
@@ -73,16 +72,12 @@ forward! {
     async fn dead_letters() -> Result<Vec<Message>>;
     async fn end_delays() -> Result<()>;
     async fn tear_down() -> Result<()>;
-    async fn strike() -> Result<()>;
 }
 
 forward! {
     [impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<AnyStore> for Adapter<F, S>] to |this| this.inner, {
         async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<AnyStore>>> {
             Ok(Arc::new(Adapter { inner: self.inner.sandbox(trial).await?, erase: self.erase }))
-        }
-        async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<AnyStore>>> {
-            self.sandbox(trial).await
         }
     }
     fn absent() -> Vec<(Ability, &'static str)>;
@@ -114,5 +109,4 @@ forward! {
     async fn pretend_newer() -> Result<()>;
     async fn kill() -> Result<()>;
     async fn tear_down() -> Result<()>;
-    async fn strike() -> Result<()>;
 }

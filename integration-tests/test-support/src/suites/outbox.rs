@@ -98,9 +98,6 @@ forward! {
         async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<AnyOutbox>>, BoxError> {
             Ok(Arc::new(Adapter(self.0.sandbox(trial).await?)))
         }
-        async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<AnyOutbox>>, BoxError> {
-            self.sandbox(trial).await
-        }
     }
     fn one_writer() -> Option<&'static str>;
 }
@@ -125,5 +122,4 @@ forward! {
     async fn pass(time: Duration) -> Result<(), BoxError>;
     async fn rows() -> Result<Vec<Row>, BoxError>;
     async fn tear_down() -> Result<(), BoxError>;
-    async fn strike() -> Result<(), BoxError>;
 }

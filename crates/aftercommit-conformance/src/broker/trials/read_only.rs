@@ -48,7 +48,7 @@ async fn only_the_source_is_created_and_required(sandbox: Arc<dyn BrokerSandbox>
         matches!(error, Some(BrokerError::Topology { .. })),
         "expected no dead-letter destination, got {error:?}"
     );
-    if let Some(retry) = broker.retry_copy(&at_broker, Message::new("retry"), delay) {
+    if let Some(retry) = broker.again(&at_broker, Message::new("retry"), delay) {
         let result = ctx.within("a publish result", ctx.publisher.publish(retry)).await?;
         ensure!(result.is_err(), "a retry tier was created");
     }
@@ -73,9 +73,7 @@ async fn existing_tiers_are_drained(sandbox: Arc<dyn BrokerSandbox>) -> TestResu
     let mut copies = |when: &str| -> Vec<Outgoing> {
         let copy = |(kind, after)| {
             let body = format!("{kind} {when}");
-            ctx.broker
-                .retry_copy(&old, Message::new(body.clone()), after)
-                .inspect(|_| expected.extend([body]))
+            ctx.broker.again(&old, Message::new(body.clone()), after).inspect(|_| expected.extend([body]))
         };
         [("retry", delay), ("replay", Duration::ZERO)].into_iter().filter_map(copy).collect()
     };

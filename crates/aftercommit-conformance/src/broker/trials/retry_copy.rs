@@ -1,4 +1,4 @@
-//! Republishing a failed message with `Broker::retry_copy`.
+//! Republishing a failed message with `Broker::again`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ async fn expect_redelivery(sandbox: Arc<dyn BrokerSandbox>, after: Duration) -> 
     let mut message =
         Message::new(&b"\x00\xff"[..]).with_id("evt-1").with_type("order.created").with_key("k");
     message.headers = every_type();
-    let Some(sent) = ctx.broker.retry_copy(&own, message.clone(), after) else {
+    let Some(sent) = ctx.broker.again(&own, message.clone(), after) else {
         ensure!(!after.is_zero(), "Broker::again returned None for a zero delay, which replay requires");
         return Err(skip("retry tiers", "the broker delays redeliveries natively"));
     };

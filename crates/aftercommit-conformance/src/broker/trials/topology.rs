@@ -189,7 +189,7 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(
     let message = Message::new(noise.take(size).collect::<Vec<_>>());
     let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "broken");
     let copies = [
-        ctx.broker.retry_copy(&subscription, diagnostics.mark(&message), delay),
+        ctx.broker.again(&subscription, diagnostics.mark(&message), delay),
         Some(diagnostics.park(&message, ctx.broker.dead_letter(&subscription))),
     ];
     let publisher = ctx.broker.publisher().await?;

@@ -1,7 +1,7 @@
 //! Retry timing, retry tiers and the dead-letter callback.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
@@ -10,6 +10,7 @@ use aftercommit_core::{
     RetryPolicy, Subscription,
 };
 use aftercommit_inbox::{InboxStore, Outcome, Parked};
+use parking_lot::Mutex;
 
 use crate::faults::{Fault, Script, Side};
 use crate::inbox::case::cases;
@@ -42,9 +43,7 @@ pub(super) async fn with_tiers<S: InboxStore>(
 pub(super) fn has_tiers<S: InboxStore>(ctx: &TestContext<S>, subscription: &Subscription) -> bool {
     let tiers = subscription.retry.tiers();
     !ctx.stores_failures()
-        && tiers
-            .into_iter()
-            .all(|tier| ctx.broker.retry_copy(subscription, Message::default(), tier).is_some())
+        && tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
 }
 
 async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: InboxStore>(
@@ -246,13 +245,11 @@ async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
     let notified = Arc::new(Mutex::new(Vec::<Parked>::new()));
     let callback_log = Arc::clone(&notified);
     let names = || -> Vec<String> {
-        let notified = notified.lock().unwrap_or_else(PoisonError::into_inner);
+        let notified = notified.lock();
         notified.iter().filter_map(|dead_letter| dead_letter.message_id.clone()).collect()
     };
     let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
-    let notify = move |dead_letter: &Parked| {
-        callback_log.lock().unwrap_or_else(PoisonError::into_inner).push(dead_letter.clone())
-    };
+    let notify = move |dead_letter: &Parked| callback_log.lock().push(dead_letter.clone());
     // The first confirm is delayed and the second is lost, so that dead letter is stored again.
     let delayed = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let script = delayed.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
@@ -278,7 +275,7 @@ async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
     } else {
         ctx.broker.dead_letter(&ctx.subscription)
     };
-    for dead_letter in &*notified.lock().unwrap_or_else(PoisonError::into_inner) {
+    for dead_letter in &*notified.lock() {
         let is_expected = dead_letter.class == FailureClass::Invariant
             && dead_letter.attempts == 1
             && dead_letter.place == destination;

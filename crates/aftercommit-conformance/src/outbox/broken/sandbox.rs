@@ -1,9 +1,10 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use super::{Broken, BrokenOutbox, SharedState};
 use crate::outbox::sandbox::{OutboxFixture, OutboxSandbox, Row, Writer};
@@ -25,8 +26,7 @@ impl<F> BrokenFixture<F> {
 
 #[async_trait]
 impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for BrokenFixture<F> {
-    // Implemented under the earlier name, so that callers can use either.
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<BrokenOutbox<S>>>, BoxError> {
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<BrokenOutbox<S>>>, BoxError> {
         let inner = self.inner.sandbox(trial).await?;
         Ok(Arc::new(BrokenSandbox { inner, broken: self.broken, shared: Arc::default() }))
     }
@@ -75,8 +75,7 @@ impl<S: OutboxStore> OutboxSandbox<BrokenOutbox<S>> for BrokenSandbox<S> {
         self.inner.rows().await
     }
 
-    // Implemented under the earlier name, so that callers can use either.
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         self.inner.tear_down().await
     }
 }

@@ -26,7 +26,7 @@ fn named(id: &str) -> OutboxFilter {
 }
 
 fn batch(filter: OutboxFilter) -> Batch {
-    Batch { filter, after: 0, most: 10, dry_run: false }
+    Batch { filter, after: 0, limit: 10, dry_run: false }
 }
 
 fn expect(found: &[OutboxEntry], ids: &[&str]) -> TestResult {
@@ -125,7 +125,7 @@ async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxS
     last.expect(&["K3"])?;
     ctx.put_back(&last, Verdict::Failed).await?;
     // The next batch continues after the previous one.
-    let next_batch = Batch { after: discarded[0].position, most: 1, ..batch(OutboxFilter::default()) };
+    let next_batch = Batch { after: discarded[0].position, limit: 1, ..batch(OutboxFilter::default()) };
     let retried = admin.retry(&next_batch).await?;
     expect(&retried, &["K3"])?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;

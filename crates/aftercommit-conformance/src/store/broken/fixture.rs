@@ -26,8 +26,7 @@ impl<F> BrokenFixture<F> {
 
 #[async_trait]
 impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<BrokenStore<S>> for BrokenFixture<F> {
-    // Implemented under the earlier name, so that callers can use either.
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<BrokenStore<S>>>, BoxError> {
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<BrokenStore<S>>>, BoxError> {
         let inner = self.inner.sandbox(trial).await?;
         Ok(Arc::new(BrokenSandbox { inner, broken: self.broken }))
     }
@@ -107,8 +106,7 @@ impl<S: InboxStore> StoreSandbox<BrokenStore<S>> for BrokenSandbox<S> {
         Ok(self.wrap(self.inner.losing(lost).await?))
     }
 
-    // Implemented under the earlier name, so that callers can use either.
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         self.inner.tear_down().await
     }
 

@@ -1,10 +1,11 @@
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::store::Counters;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 use super::defect::Broken;
@@ -277,7 +278,7 @@ impl<X: Session> Drop for BrokenSession<X> {
     fn drop(&mut self) {
         self.ended();
         if self.defect == Store(Broken::KeepsDropped) {
-            self.kept.lock().unwrap_or_else(PoisonError::into_inner).extend(self.inner.take());
+            self.kept.lock().extend(self.inner.take());
         }
     }
 }

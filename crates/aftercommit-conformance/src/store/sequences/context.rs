@@ -1,11 +1,12 @@
 //! Setup and assertions shared by the sequence tests.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::envelope::header;
 use aftercommit_core::{BoxError, Broker, ConsumerName, Failure, HeaderValue, Message};
 use aftercommit_inbox::{Fault, Handled, Handler, InboxStore, SequenceStore, Sequenced, Session, sequenced};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use crate::store::context::{self, CONSUMER, ids};
 pub(super) use crate::store::context::{TestResult, ensure};
@@ -112,7 +113,7 @@ pub(super) struct Calls(Arc<Mutex<Vec<String>>>);
 
 impl Calls {
     pub(super) fn all(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -126,7 +127,7 @@ pub(super) struct Writer<S: InboxStore> {
 impl<S: InboxStore> Handler<S> for Writer<S> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let name = name(message);
-        self.calls.0.lock().unwrap_or_else(PoisonError::into_inner).push(name.clone());
+        self.calls.0.lock().push(name.clone());
         let written = self.sandbox.act(db, Act::Effect(&name)).await;
         written.map_err(|error| Failure::caused_by("writing an effect", error))?;
         match message.body.as_deref() {

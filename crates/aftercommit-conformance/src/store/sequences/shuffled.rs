@@ -82,7 +82,7 @@ async fn publish(broker: &dyn Broker, subscription: &Subscription, seed: u64) ->
     });
     let count = events.len();
     let publisher = broker.publisher().await?;
-    let retry_copy = |event: Message| broker.retry_copy(subscription, event, Duration::ZERO);
+    let retry_copy = |event: Message| broker.again(subscription, event, Duration::ZERO);
     for (_, event) in events {
         publisher.publish(retry_copy(event).ok_or("Broker::again returned None for a zero delay")?).await?;
     }

@@ -6,7 +6,7 @@ use crate::headers::Headers;
 fn resolve(policy: &IdPolicy, message: &Message) -> Result<String, IdError> {
     policy.resolve(message).map(|resolved| match resolved {
         Resolved::Own(id) => id.as_str().to_owned(),
-        Resolved::MakeUp => "generated".to_owned(),
+        Resolved::Generate => "generated".to_owned(),
     })
 }
 
@@ -45,7 +45,7 @@ fn only_a_missing_id_is_generated() {
     let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     assert_eq!(resolve(&policy, &Message::new("")), Ok("generated".into()));
     let long = Message::new("").with_id("x".repeat(256));
-    assert_eq!(resolve(&policy, &long), Err(IdError::TooLong { found: 256, most: 255 }));
+    assert_eq!(resolve(&policy, &long), Err(IdError::TooLong { found: 256, max: 255 }));
 }
 
 #[test]

@@ -48,9 +48,6 @@ pub struct FailureEntry {
     pub due_at: Option<OffsetDateTime>,
 }
 
-/// The earlier name of [`FailureEntry`].
-pub use self::FailureEntry as Entry;
-
 impl FailureEntry {
     /// Creates the entry of a dead letter.
     #[must_use]

@@ -1,8 +1,8 @@
 //! Notices that a missing source topic exists again. The client does not report that, and a member may be assigned no partition.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 
 use crate::source::health::{Aspect, SourceHealth};
@@ -23,7 +23,7 @@ impl MissingTopic {
         health: &SourceHealth,
         timeout: Duration,
     ) {
-        let (mut due, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut due, now) = (self.0.lock(), Instant::now());
         *due = health.reason(Aspect::Topic).map(|_| due.unwrap_or(now + INTERVAL));
         if due.take_if(|due| *due <= now).is_some()
             && let Ok(metadata) = client.fetch_metadata(Some(topic), timeout)

@@ -119,7 +119,7 @@ async fn check_consumer_permissions(node: &Node, url: &str) {
     let admin = as_subject(node, url, "operator").await;
     admin.declare(&subscription).await.unwrap();
     let (source, dead) = (Destination::new(&subscription.source), admin.dead_letter(&subscription));
-    let retry = admin.retry_copy(&subscription, Message::default(), Duration::ZERO).unwrap().destination;
+    let retry = admin.again(&subscription, Message::default(), Duration::ZERO).unwrap().destination;
     let grants = [
         ("worker", &source, &["consume"][..]),
         ("worker", &retry, &["consume", "produce"]),

@@ -67,7 +67,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "failed");
     let publish_retries = async |deliveries: &[Delivery]| {
         for delivery in deliveries {
-            let copy = broker.retry_copy(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
+            let copy = broker.again(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
             with_timeout(publisher.publish(copy.unwrap())).await.unwrap();
         }
     };

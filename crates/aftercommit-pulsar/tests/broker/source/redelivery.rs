@@ -123,7 +123,7 @@ async fn undelivered_retry_is_a_first_delivery_after_a_restart() {
     let publish_retries = async |after: u64| {
         for _ in 0..5 {
             let message = Message::new(after.to_string());
-            let outgoing = broker.retry_copy(&subscription, message, Duration::from_secs(after)).unwrap();
+            let outgoing = broker.again(&subscription, message, Duration::from_secs(after)).unwrap();
             publisher.publish(outgoing).await.unwrap();
         }
     };

@@ -46,7 +46,7 @@ impl Consumer {
     }
 
     async fn publish_retry(&self, message: Message, after: Duration) {
-        let outgoing = self.broker.retry_copy(&self.subscription, message, after).expect("no retry tier");
+        let outgoing = self.broker.again(&self.subscription, message, after).expect("no retry tier");
         with_timeout(self.publisher.publish(outgoing)).await.unwrap();
     }
 

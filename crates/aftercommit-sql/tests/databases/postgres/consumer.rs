@@ -82,7 +82,7 @@ impl Service {
             self.sent += 1;
             let message = Message::new((*body).to_owned()).with_id(id(self.sent));
             publisher
-                .publish(self.broker.retry_copy(&subscription(), message, Duration::ZERO).unwrap())
+                .publish(self.broker.again(&subscription(), message, Duration::ZERO).unwrap())
                 .await
                 .unwrap();
         }

@@ -1,6 +1,6 @@
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::ack_window::{AckWindow, Entry};
@@ -46,13 +46,13 @@ impl Settled {
             if done.is_cancelled() || state.closed {
                 return None;
             }
-            let waited = self.news.wait_timeout(state, IDLE);
-            covered = waited.unwrap_or_else(PoisonError::into_inner).0.ack_window.take();
+            self.news.wait_for(&mut state, IDLE);
+            covered = state.ack_window.take();
         }
         Some(covered)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -127,7 +127,7 @@ fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscri
     let mut tiers = Vec::new();
     for delay in subscription.retry.tiers() {
         // Brokers without retry tiers delay messages in the source.
-        let Some(copy) = broker.retry_copy(subscription, Message::default(), delay) else { continue };
+        let Some(copy) = broker.again(subscription, Message::default(), delay) else { continue };
         let to = copy.destination;
         let queue = if to.routing_key.is_empty() { to.name } else { to.routing_key };
         tiers.push(Subscription::new(CONSUMER, queue)?);

@@ -1,6 +1,6 @@
 //! Follows one message of each failure class: the timing of its attempts, its content and the order of broker calls.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_conformance::faults::{FaultyBroker, Script, Seam, Side};
@@ -13,6 +13,7 @@ use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnection;
 
 use super::fixture::{Setup, attempts, class, message_with_id};
@@ -95,7 +96,7 @@ async fn check_row(setup: &Setup, row: &'static Row) -> TestResult {
     running.shut_down();
     running.ended().await?;
 
-    let seen = std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner));
+    let seen = std::mem::take(&mut *seen.lock());
     assert_eq!(seen.len(), row.calls, "{}: calls", row.id);
     check_delays(row, &seen);
     for (_, message) in &seen {
@@ -179,7 +180,7 @@ struct TestHandler {
 impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let calls = {
-            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = self.seen.lock();
             seen.push((Instant::now(), message.clone()));
             seen.len()
         };

@@ -44,7 +44,7 @@ pub(crate) async fn tier(product: Product) -> TestResult {
     let setup = Setup::new(product, "tier", subscription).await?;
     let copy = setup
         .broker
-        .retry_copy(&setup.subscription, Message::default(), TIER)
+        .again(&setup.subscription, Message::default(), TIER)
         .ok_or("the broker has no retry tiers")?;
     let running = start(&setup, Failure::transient).await?;
     setup.remove(&copy.destination).await?;

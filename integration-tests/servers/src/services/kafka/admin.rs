@@ -3,10 +3,10 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::program;
@@ -50,7 +50,7 @@ impl Admin {
     /// Sends a request and waits for the matching response.
     pub(crate) fn send(&self, mut request: Value) -> Result<Value> {
         let what = format!("kafka admin request {request}");
-        let mut pipes = self.pipes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pipes = self.pipes.lock();
         pipes.last_id += 1;
         let id = pipes.last_id;
         request["id"] = id.into();

@@ -1,6 +1,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::server::RabbitMqServer;
 use crate::error::{Context, Error, Result};
@@ -97,7 +98,7 @@ impl Depths {
     /// Returns the depth of a queue. Fails if the queue does not exist or the node is unavailable.
     pub fn of(&self, queue: &str) -> Result<Depth> {
         let what = || format!("reading the depth of {queue}");
-        let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pipes = self.0.lock();
         writeln!(pipes.input, "{queue}").with_context(what)?;
         let mut line = String::new();
         pipes.output.read_line(&mut line).with_context(what)?;

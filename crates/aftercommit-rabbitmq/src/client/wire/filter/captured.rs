@@ -1,8 +1,9 @@
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use aftercommit_core::budget::{Budget, Stored};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 /// The parts of a delivery that lapin does not get.
 #[derive(Debug, Default)]
@@ -29,11 +30,11 @@ impl Captured {
     /// Whether the publish with this nonce was returned. Call once per confirm: the broker sends the return first, and
     /// the filter records it before lapin receives any later byte.
     pub(crate) fn take_returned(&self, nonce: &str) -> bool {
-        lock(&self.returned).remove(nonce.as_bytes())
+        self.returned.lock().remove(nonce.as_bytes())
     }
 
     pub(crate) fn take_raw(&self, channel: u16, tag: u64) -> Raw {
-        lock(&self.raw).remove(&(channel, tag)).unwrap_or_default()
+        self.raw.lock().remove(&(channel, tag)).unwrap_or_default()
     }
 
     /// Stores large bodies in this budget from now on, unless it is unlimited.
@@ -68,14 +69,10 @@ impl Captured {
     }
 
     pub(super) fn record_returned(&self, nonce: Vec<u8>) {
-        lock(&self.returned).insert(nonce);
+        self.returned.lock().insert(nonce);
     }
 
     pub(super) fn record_raw(&self, channel: u16, tag: u64, raw: Raw) {
-        lock(&self.raw).insert((channel, tag), raw);
+        self.raw.lock().insert((channel, tag), raw);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

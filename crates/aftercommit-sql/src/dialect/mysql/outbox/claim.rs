@@ -80,7 +80,7 @@ impl Claim<'_> {
     /// How many more events the limits allow.
     fn remaining(&self) -> usize {
         let is_full = !self.taken.is_empty() && self.bytes >= self.wanted.bytes as u64;
-        if is_full { 0 } else { self.wanted.most.saturating_sub(self.taken.len()) }
+        if is_full { 0 } else { self.wanted.limit.saturating_sub(self.taken.len()) }
     }
 
     /// Takes an event if it was locked and is within the limits. `locked` is from [`lock`](Self::lock).

@@ -40,7 +40,7 @@ impl WindowStore for PgOutbox {
         let query = sqlx::query(installed.outbox.claim.clone())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
-            .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
+            .bind(i64::try_from(wanted.limit).unwrap_or(i64::MAX))
             .bind(wanted.orders.is_usually_kept())
             .bind(wanted.orders.exceptions())
             .bind(window.after.map(|(due, _)| due))
@@ -69,7 +69,7 @@ impl WindowStore for PgOutbox {
             row::claim(&rows).map_err(|source| fault::error(Fault::Schema, CALL, source))?;
         let bytes: usize =
             found.events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
-        self.heads.record(heads, found.events.len() >= wanted.most || bytes >= wanted.bytes, Instant::now());
+        self.heads.record(heads, found.events.len() >= wanted.limit || bytes >= wanted.bytes, Instant::now());
         if may_search && found.end.is_some() {
             self.heads.record_search(started, started.elapsed());
         }

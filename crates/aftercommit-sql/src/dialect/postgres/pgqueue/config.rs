@@ -1,6 +1,6 @@
 //! The broker's URL.
 
-use aftercommit_core::settings::{decoded, most, query_pairs};
+use aftercommit_core::settings::{at_most, decoded, query_pairs};
 use aftercommit_core::{ConfigError, Secret};
 use aftercommit_queue::Settings;
 
@@ -52,7 +52,7 @@ impl Config {
                 _ => drop(settings.set(key, &value)?),
             }
         }
-        most(settings.max_message_size, "the maximum message size in bytes", MAX_MESSAGE_SIZE)?;
+        at_most(settings.max_message_size, "the maximum message size in bytes", MAX_MESSAGE_SIZE)?;
         Ok(Self { url: Secret::new(url), options, settings })
     }
 

@@ -105,10 +105,11 @@ pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>, StoreError
     drop(ScopeGuard::into_inner(conn));
     for finding in findings.iter_mut().filter(|it| it.place.ends_with(" = off")) {
         let name = finding.place.trim_end_matches(" = off");
-        finding.mend = format!(
+        let fix = format!(
             "{}, or accept the risk with allow_unsafe_setting={name} in the broker's URL",
-            finding.mend
+            finding.fix()
         );
+        finding.set_fix(fix);
     }
     Ok(findings)
 }

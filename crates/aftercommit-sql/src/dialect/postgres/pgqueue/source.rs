@@ -8,6 +8,8 @@ use aftercommit_core::{BoxError, Message, StoreError, message};
 use aftercommit_queue::{Claim, Claimed, Lease, Poll, QueueStorage};
 use async_trait::async_trait;
 use bytes::Bytes;
+use sqlx::postgres::PgRow;
+use sqlx::{FromRow, Row as _};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -31,9 +33,33 @@ const MAX_ACKS: usize = 2000;
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
 
 /// A row of [`claim::contents`].
-type Contents = (i64, bool, Option<String>, Option<String>, Option<String>);
+struct Contents {
+    position: i64,
+    is_redelivery: bool,
+    /// `None` if the claim left the contents to a second statement.
+    envelope: Option<String>,
+    hex_key: Option<String>,
+    hex_body: Option<String>,
+}
 
-type Ack = (Lease, oneshot::Sender<Result<bool, Arc<StoreError>>>);
+impl FromRow<'_, PgRow> for Contents {
+    fn from_row(row: &PgRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            position: row.try_get(0)?,
+            is_redelivery: row.try_get(1)?,
+            envelope: row.try_get(2)?,
+            hex_key: row.try_get(3)?,
+            hex_body: row.try_get(4)?,
+        })
+    }
+}
+
+/// A request to acknowledge one message.
+struct Ack {
+    lease: Lease,
+    /// Receives whether the lease was still held.
+    caller: oneshot::Sender<Result<bool, Arc<StoreError>>>,
+}
 
 pub(super) struct TableQueue {
     client: Arc<Client>,
@@ -91,17 +117,18 @@ impl TableQueue {
             state.has_backlog = rows.len() == request.limit;
             state.claimed_since_head = rows.len() + if advances_head { 0 } else { state.claimed_since_head };
         }
-        if rows.iter().any(|(_, _, envelope, ..)| envelope.is_none()) {
-            let sql = claim::contents(&self.name, rows.iter().map(|(position, ..)| *position));
+        if rows.iter().any(|row| row.envelope.is_none()) {
+            let sql = claim::contents(&self.name, rows.iter().map(|row| row.position));
             rows = self.client.read("reading the claimed messages", &sql).await?;
         }
-        rows.sort_unstable_by_key(|(position, ..)| *position);
+        rows.sort_unstable_by_key(|row| row.position);
         Ok(rows.into_iter().map(decode).collect())
     }
 }
 
 /// Never fails: of a row that another program has changed, the key and the body are kept.
-fn decode((position, is_redelivery, envelope, key, body): Contents) -> Claimed {
+fn decode(row: Contents) -> Claimed {
+    let Contents { position, is_redelivery, envelope, hex_key, hex_body } = row;
     let envelope = envelope.unwrap_or_default();
     let mut message = message::json::decode(&envelope).unwrap_or_else(|| {
         let mut message = Message::default();
@@ -109,8 +136,8 @@ fn decode((position, is_redelivery, envelope, key, body): Contents) -> Claimed {
         message
     });
     let bytes = |digits: String| hex::decode(digits).ok().map(Bytes::from);
-    message.key = key.and_then(bytes);
-    message.body = body.and_then(bytes);
+    message.key = hex_key.and_then(bytes);
+    message.body = hex_body.and_then(bytes);
     message.origin.position = Some(position.to_string());
     Claimed { position, is_redelivery, message }
 }
@@ -119,15 +146,22 @@ fn decode((position, is_redelivery, envelope, key, body): Contents) -> Claimed {
 async fn acknowledge(client: Arc<Client>, queue: String, mut requests: mpsc::UnboundedReceiver<Ack>) {
     let mut batch = Vec::new();
     while requests.recv_many(&mut batch, MAX_ACKS).await > 0 {
-        let leases = Vec::from_iter(batch.iter().map(|(lease, _)| *lease));
-        let deleted = client.write("acknowledging messages", &claim::delete(&queue, &leases)).await;
-        let deleted = deleted.map(HashSet::<(i64,)>::from_iter).map_err(Arc::new);
-        for (lease, caller) in batch.drain(..) {
+        let leases: Vec<_> = batch.iter().map(|ack| ack.lease).collect();
+        let rows = client.write("acknowledging messages", &claim::delete(&queue, &leases)).await;
+        let deleted = rows.map(positions).map_err(Arc::new);
+        for Ack { lease, caller } in batch.drain(..) {
+            let result = match &deleted {
+                Ok(deleted) => Ok(deleted.contains(&lease.position)),
+                Err(error) => Err(Arc::clone(error)),
+            };
             // The caller may have been cancelled.
-            let _ =
-                caller.send(deleted.as_ref().map(|all| all.contains(&(lease.position,))).map_err(Arc::clone));
+            let _ = caller.send(result);
         }
     }
+}
+
+fn positions(rows: Vec<(i64,)>) -> HashSet<i64> {
+    rows.into_iter().map(|(position,)| position).collect()
 }
 
 #[async_trait]
@@ -167,15 +201,15 @@ impl QueueStorage for TableQueue {
 
     async fn renew(&self, mut leases: Vec<Lease>, visibility: Duration) -> Result<Vec<Lease>, BoxError> {
         let held = self.write("renewing leases", &claim::renew(&self.name, &leases, visibility)).await?;
-        let held = HashSet::<(i64,)>::from_iter(held);
-        leases.retain(|lease| !held.contains(&(lease.position,)));
+        let held = positions(held);
+        leases.retain(|lease| !held.contains(&lease.position));
         Ok(leases)
     }
 
     async fn ack(&self, lease: Lease) -> Result<bool, BoxError> {
         const INTERRUPTED: &str = "the runtime shut down before the acknowledgement was confirmed";
         let (caller, response) = oneshot::channel();
-        self.acks.send((lease, caller)).map_err(|_| INTERRUPTED)?;
+        self.acks.send(Ack { lease, caller }).map_err(|_| INTERRUPTED)?;
         Ok(response.await.map_err(|_| INTERRUPTED)??)
     }
 

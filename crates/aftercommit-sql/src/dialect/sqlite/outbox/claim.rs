@@ -39,7 +39,7 @@ impl WindowStore for SqliteOutbox {
             sqlx::query(sql.clone())
                 .bind(token.as_str())
                 .bind(lease.as_secs_f64())
-                .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
+                .bind(i64::try_from(wanted.limit).unwrap_or(i64::MAX))
                 .bind(wanted.orders.is_usually_kept())
                 .bind(Value::from(wanted.orders.exceptions()).to_string())
                 .bind(wanted.newer_than.map(|time| time.as_secs_f64()))
