@@ -25,6 +25,7 @@ use crate::target::BrokerIdentity;
 /// - A broker implements all of [`again`](Self::again), [`dead_letter`](Self::dead_letter) and [`dead_letters`](Self::dead_letters),
 ///   or none. Without them, its consumers must keep their [failures in the database](Subscription::failures_in_database).
 ///
+/// To wrap another broker, implement [`BrokerWrapper`](crate::BrokerWrapper) instead.
 #[async_trait]
 pub trait Broker: Send + Sync {
     /// The broker's name, as used in logs and the `product` metric label.

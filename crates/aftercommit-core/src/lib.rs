@@ -10,6 +10,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`broker`], [`source`], [`acker`], [`publisher`] | the traits that a broker crate implements |
+//! | [`BrokerWrapper`] | a broker that wraps another |
 //! | [`subscription`], [`delivery`] | what a consumer reads and receives |
 //! | [`message`], [`headers`], [`envelope`] | the message, its typed headers, and the mapping of fields to headers |
 //! | [`body`], [`cloud_events`] | JSON bodies and CloudEvents, as producers write them |
@@ -72,6 +73,7 @@ mod text;
 pub mod tls;
 pub mod trace;
 pub mod waiting;
+mod wrapper;
 
 pub use acker::{Acker, Redelivery, SettleError, Settled};
 pub use broker::{Broker, BrokerError, Concern, Finding, Severity};
@@ -98,6 +100,7 @@ pub use subscription::{Binding, ConfigError, FailureStorage, Subscription};
 pub use target::BrokerIdentity;
 pub use text::{inert, is_terminal_control};
 pub use waiting::Waiting;
+pub use wrapper::BrokerWrapper;
 
 /// A boxed future.
 ///

@@ -96,6 +96,7 @@
 //! | A kind of handler | [`Handler`], [`BatchHandler`], [`LeaseHandler`] |
 //! | A body format | [`Converter`] |
 //! | A broker | [`Broker`], [`Publisher`], [`Source`](aftercommit_core::Source), [`Acker`](aftercommit_core::Acker) |
+//! | A wrapper around a broker | [`BrokerWrapper`](aftercommit_core::BrokerWrapper) |
 //! | A database | [`inbox::InboxStore`], [`inbox::Session`], [`inbox::RetentionStore`], [`inbox::LeaseStore`], [`SequenceStore`], [`outbox::OutboxStore`], [`outbox::HasOutbox`] |
 //!
 //! # Features

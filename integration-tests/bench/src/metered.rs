@@ -4,15 +4,10 @@
 mod tally;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_core::history::{History, Partition};
-use aftercommit_core::source::LossRecorder;
-use aftercommit_core::target::BrokerIdentity;
 use aftercommit_core::{
-    Acker, Batch, Broker, BrokerError, Capabilities, Destination, Finding, Message, Outgoing, Progress,
-    PublishError, Publisher, Receipt, Redelivery, SettleError, Settled, Signal, Source, SourceError,
-    SourceState, Subscription,
+    Acker, Backlog, Batch, Broker, BrokerWrapper, Capabilities, Outgoing, PublishError, Publisher, Receipt,
+    Redelivery, SettleError, Settled, Signal, Source, SourceError,
 };
 use async_trait::async_trait;
 
@@ -56,99 +51,43 @@ struct MeteredAcker {
     sent_at: u64,
 }
 
-#[async_trait]
-impl Broker for Metered {
-    fn product(&self) -> &'static str {
-        self.inner.product()
+impl BrokerWrapper for Metered {
+    fn inner(&self) -> &dyn Broker {
+        &*self.inner
     }
 
-    fn identity(&self) -> BrokerIdentity {
-        self.inner.identity()
-    }
-
-    async fn history(&self, subscription: &Subscription) -> Result<History, BrokerError> {
-        self.inner.history(subscription).await
-    }
-
-    async fn seek(&self, subscription: &Subscription, partitions: &[Partition]) -> Result<(), BrokerError> {
-        self.inner.seek(subscription, partitions).await
-    }
-
-    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.inner.declare(subscription).await
-    }
-
-    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.inner.check(subscription).await
-    }
-
-    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.inner.source(subscription).await?;
+    fn wrap_source(&self, inner: Box<dyn Source>) -> Box<dyn Source> {
         let tally = Tally::new(Arc::clone(&self.meter), inner.capabilities().settlement);
-        Ok(Box::new(MeteredSource { inner, tally: Arc::new(tally) }))
+        Box::new(MeteredSource { inner, tally: Arc::new(tally) })
     }
 
-    async fn source_with_recorder(
-        &self,
-        subscription: &Subscription,
-        recorder: Arc<dyn LossRecorder>,
-    ) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.inner.source_with_recorder(subscription, recorder).await?;
-        let tally = Tally::new(Arc::clone(&self.meter), inner.capabilities().settlement);
-        Ok(Box::new(MeteredSource { inner, tally: Arc::new(tally) }))
-    }
-
-    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        let inner = self.inner.publisher().await?;
-        Ok(match self.mode {
-            Mode::Consume => inner,
-            Mode::Publish => Box::new(MeteredPublisher { inner, meter: Arc::clone(&self.meter) }),
-            Mode::Discard => {
-                Box::new(MeteredPublisher { inner: Box::new(Discard), meter: Arc::clone(&self.meter) })
-            }
-        })
-    }
-
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.inner.again(subscription, message, after)
-    }
-
-    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
-        self.inner.lag(subscription).await
-    }
-
-    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
-        self.inner.progress(subscription).await
-    }
-
-    fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.inner.dead_letter(subscription)
-    }
-
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.inner.dead_letters(subscription).await
-    }
-
-    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
-        self.inner.replay_window(subscription).await
-    }
-
-    async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
-        self.inner.source_state(subscription).await
-    }
-
-    fn has_exact_counts(&self) -> bool {
-        self.inner.has_exact_counts()
+    fn wrap_publisher(&self, publisher: Box<dyn Publisher>) -> Box<dyn Publisher> {
+        let inner = match self.mode {
+            Mode::Consume => return publisher,
+            Mode::Publish => publisher,
+            Mode::Discard => Box::new(Discard),
+        };
+        Box::new(MeteredPublisher { inner, meter: Arc::clone(&self.meter) })
     }
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Publisher for MeteredPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         self.meter.received();
         let receipt = self.inner.publish(message).await?;
         self.meter.confirmed(0);
         Ok(receipt)
+    }
+
+    /// Declines, so that the caller publishes each message and each is counted.
+    async fn publish_in_order(&self, _: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
+        None
+    }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        self.inner.check_size(message).await
     }
 }
 
@@ -160,6 +99,7 @@ impl Publisher for Discard {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Source for MeteredSource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
@@ -184,9 +124,14 @@ impl Source for MeteredSource {
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         self.inner.close().await
     }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        self.inner.backlog().await
+    }
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Acker for MeteredAcker {
     #[expect(clippy::disallowed_methods, reason = "a decorator forwards the consumer's own ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {

@@ -21,6 +21,7 @@ impl FaultyAcker {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Acker for FaultyAcker {
     #[expect(clippy::disallowed_methods, reason = "a decorator only forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {

@@ -22,6 +22,7 @@ impl FaultyPublisher {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Publisher for FaultyPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let destination = message.destination.clone();
@@ -39,6 +40,11 @@ impl Publisher for FaultyPublisher {
 
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         self.inner.check_size(message).await
+    }
+
+    /// Declines, so that the caller publishes each message and each has its own fault points.
+    async fn publish_in_order(&self, _: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
+        None
     }
 }
 

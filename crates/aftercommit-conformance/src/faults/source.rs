@@ -39,6 +39,7 @@ fn injected(kind: Injected) -> SourceError {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Source for FaultySource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()

@@ -14,6 +14,7 @@ pub(super) struct LabAcker {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Acker for LabAcker {
     #[expect(clippy::disallowed_methods, reason = "a decorator that forwards its caller's acknowledgement")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {

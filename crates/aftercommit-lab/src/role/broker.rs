@@ -1,11 +1,8 @@
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use aftercommit::core::history::{History, Partition};
-use aftercommit::core::source::LossRecorder;
-use aftercommit::core::target::BrokerIdentity;
-use aftercommit::core::{BrokerError, Finding, PublishError, Receipt, Source, SourceState};
-use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit::core::{BrokerWrapper, PublishError, Receipt, Source};
+use aftercommit::{Broker, Outgoing, Publisher};
 use async_trait::async_trait;
 
 use super::journal::{Journal, Sender};
@@ -20,73 +17,17 @@ pub(super) struct LabBroker {
     pub(super) crashes_after_publish: bool,
 }
 
-#[async_trait]
-impl Broker for LabBroker {
-    fn product(&self) -> &'static str {
-        self.inner.product()
+impl BrokerWrapper for LabBroker {
+    fn inner(&self) -> &dyn Broker {
+        &*self.inner
     }
 
-    fn identity(&self) -> BrokerIdentity {
-        self.inner.identity()
+    fn wrap_source(&self, source: Box<dyn Source>) -> Box<dyn Source> {
+        Box::new(LabSource::new(source, self.journal.clone(), self.trigger.clone()))
     }
 
-    async fn history(&self, subscription: &Subscription) -> Result<History, BrokerError> {
-        self.inner.history(subscription).await
-    }
-
-    async fn seek(&self, subscription: &Subscription, partitions: &[Partition]) -> Result<(), BrokerError> {
-        self.inner.seek(subscription, partitions).await
-    }
-
-    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.inner.declare(subscription).await
-    }
-
-    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.inner.check(subscription).await
-    }
-
-    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.inner.source(subscription).await?;
-        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.trigger.clone())))
-    }
-
-    async fn source_with_recorder(
-        &self,
-        subscription: &Subscription,
-        recorder: Arc<dyn LossRecorder>,
-    ) -> Result<Box<dyn Source>, BrokerError> {
-        let inner = self.inner.source_with_recorder(subscription, recorder).await?;
-        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.trigger.clone())))
-    }
-
-    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        let (inner, journal) = (self.inner.publisher().await?, self.journal.clone());
-        Ok(Box::new(LabPublisher { inner, journal, crashes: self.crashes_after_publish }))
-    }
-
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.inner.again(subscription, message, after)
-    }
-
-    fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.inner.dead_letter(subscription)
-    }
-
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.inner.dead_letters(subscription).await
-    }
-
-    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
-        self.inner.replay_window(subscription).await
-    }
-
-    async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
-        self.inner.source_state(subscription).await
-    }
-
-    fn has_exact_counts(&self) -> bool {
-        self.inner.has_exact_counts()
+    fn wrap_publisher(&self, inner: Box<dyn Publisher>) -> Box<dyn Publisher> {
+        Box::new(LabPublisher { inner, journal: self.journal.clone(), crashes: self.crashes_after_publish })
     }
 }
 
@@ -98,6 +39,7 @@ struct LabPublisher {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Publisher for LabPublisher {
     async fn publish(&self, outgoing: Outgoing) -> Result<Receipt, PublishError> {
         // A relay publishes several batches at once. The crash would leave an unknown number of them at the broker.
@@ -109,5 +51,46 @@ impl Publisher for LabPublisher {
             self.journal.crash_after(Sender::Relay, &message, since);
         }
         Ok(receipt)
+    }
+
+    /// Declines, so that the caller publishes each message and each is logged.
+    async fn publish_in_order(&self, _: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
+        None
+    }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        self.inner.check_size(message).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit::core::Progress;
+    use aftercommit::memory::MemoryBroker;
+
+    use super::*;
+    use crate::context::RunContext;
+
+    #[tokio::test]
+    async fn lag_and_progress_are_those_of_the_wrapped_broker() {
+        let ctx = RunContext {
+            lab: "consumer-crash".to_owned(),
+            product: "memory".to_owned(),
+            broker: String::new(),
+            database: String::new(),
+            destination: "orders".to_owned(),
+            routes: true,
+            run: "1".to_owned(),
+        };
+        let broker = LabBroker {
+            inner: Arc::new(MemoryBroker::default()),
+            journal: Journal::new(&ctx, None),
+            trigger: CrashTrigger::default(),
+            crashes_after_publish: false,
+        };
+        let subscription = ctx.subscription().unwrap();
+        broker.declare(&subscription).await.unwrap();
+        assert_eq!(broker.lag(&subscription).await.unwrap(), Some(0));
+        assert_eq!(broker.progress(&subscription).await.unwrap(), Progress::Depth(0));
     }
 }

@@ -1,4 +1,4 @@
-use aftercommit::core::{Batch, Capabilities, Delivery, Signal, Source, SourceError};
+use aftercommit::core::{Backlog, Batch, Capabilities, Delivery, Signal, Source, SourceError};
 use async_trait::async_trait;
 
 use super::acker::LabAcker;
@@ -28,6 +28,7 @@ impl LabSource {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Source for LabSource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
@@ -56,5 +57,9 @@ impl Source for LabSource {
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         self.inner.close().await
+    }
+
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        if self.pending.is_some() { Ok(Backlog::Remaining) } else { self.inner.backlog().await }
     }
 }

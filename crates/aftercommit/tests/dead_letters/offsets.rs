@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use aftercommit::Broker;
 use aftercommit::core::{
-    Acker, Batch, Capabilities, Redelivery, SettleError, Settled, Settlement, Signal, Source, SourceError,
+    Acker, Backlog, Batch, Capabilities, Redelivery, SettleError, Settled, Settlement, Signal, Source,
+    SourceError,
 };
 use aftercommit::memory::MemoryBroker;
 use async_trait::async_trait;
@@ -42,6 +43,7 @@ impl Offsets {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Source for OffsetSource {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.inner.capabilities();
@@ -66,6 +68,11 @@ impl Source for OffsetSource {
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         self.inner.close().await
     }
+
+    /// The reader has to rely on its idle timeout.
+    async fn backlog(&mut self) -> Result<Backlog, SourceError> {
+        Ok(Backlog::Unknown)
+    }
 }
 
 struct OffsetAcker {
@@ -75,6 +82,7 @@ struct OffsetAcker {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Acker for OffsetAcker {
     #[expect(clippy::disallowed_methods, reason = "this decorator forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {

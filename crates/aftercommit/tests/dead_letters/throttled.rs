@@ -48,6 +48,7 @@ struct ThrottledSource {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Source for ThrottledSource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()

@@ -1,11 +1,9 @@
 //! A broker whose dead letters pass through another source.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit::core::{BrokerError, Finding, Source};
-use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
-use async_trait::async_trait;
+use aftercommit::Broker;
+use aftercommit::core::{BrokerWrapper, Source};
 
 pub(crate) fn wrap_dead_letters<S: Source + 'static>(
     inner: impl Broker + 'static,
@@ -21,37 +19,12 @@ struct WrappedBroker {
     wrap: Box<Wrap>,
 }
 
-#[async_trait]
-impl Broker for WrappedBroker {
-    fn product(&self) -> &'static str {
-        self.inner.product()
+impl BrokerWrapper for WrappedBroker {
+    fn inner(&self) -> &dyn Broker {
+        &*self.inner
     }
 
-    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
-        self.inner.declare(subscription).await
-    }
-
-    async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        self.inner.check(subscription).await
-    }
-
-    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.inner.source(subscription).await
-    }
-
-    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        self.inner.publisher().await
-    }
-
-    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        self.inner.again(subscription, message, after)
-    }
-
-    fn dead_letter(&self, subscription: &Subscription) -> Destination {
-        self.inner.dead_letter(subscription)
-    }
-
-    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        Ok((self.wrap)(self.inner.dead_letters(subscription).await?))
+    fn wrap_dead_letters(&self, source: Box<dyn Source>) -> Box<dyn Source> {
+        (self.wrap)(source)
     }
 }
