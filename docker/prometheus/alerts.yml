@@ -27,7 +27,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no complete status, so alerts may be missing"
-          description: Its log names the missing table or privilege. A Rust program without a Service must export the status.
+          description: Its log names the cause. A Rust program without a Service must export the status.
       # A rule without a severity takes the finding's, which is a warning if the broker cannot tell whether a message is affected.
       - alert: AftercommitMessagesDeletedUnread
         expr: max by (consumer, source, severity) (aftercommit_finding{kind="messages_deleted_unread"})
@@ -150,13 +150,6 @@ groups:
         annotations:
           summary: "Outbox events are not being published in time"
           description: Run aftercommit outbox list.
-      - alert: AftercommitScheduledEventsInaccessible
-        expr: max by (job) (aftercommit_finding{kind="scheduled_events_inaccessible"})
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "A relay cannot count or publish scheduled events"
-          description: Grant the privileges on outbox_scheduled, or end the transaction that locks it.
       - alert: AftercommitOutboxEventsFailed
         expr: max by (job) (aftercommit_finding{kind="outbox_events_failed"})
         labels: {severity: warning}

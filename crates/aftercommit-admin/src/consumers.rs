@@ -22,7 +22,7 @@ pub struct ConsumerReport {
     pub instances: Vec<Instance>,
     /// Its last recorded minutes, sorted by source and time.
     pub activity: Vec<Activity>,
-    /// Why its activity is unknown, if the role cannot read it.
+    /// Why its activity is unknown, for example because its table is locked.
     pub activity_error: Option<String>,
 }
 
@@ -90,12 +90,11 @@ impl Admin {
     /// Counts the stored messages of each consumer that the inbox knows. It reads an index entry of every one.
     ///
     /// # Errors
-    /// [`StoreError`] if a query fails, or the role cannot read the stored messages.
+    /// [`StoreError`] if a query fails.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn stored_totals(&self) -> Result<BTreeMap<String, Totals>, StoreError> {
-        self.failures.exists().await?;
         let mut totals = BTreeMap::new();
         for name in self.inbox.consumers().await? {
             if let Ok(consumer) = ConsumerName::new(&name) {

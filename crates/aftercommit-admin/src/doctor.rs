@@ -2,12 +2,13 @@
 
 use aftercommit_core::{Concern, Fault, Finding, Severity, StoreError, Subscription};
 
-use crate::Admin;
-use crate::status::{self, Kind, Side, Status};
+use crate::status::{self, Kind, Status};
 use crate::text::Age as _;
+use crate::{Admin, Role};
 
+const PLACE: &str = "the inbox and outbox";
 const FIX: &str =
-    "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
+    "fix the cause named; `aftercommit migrate` creates the tables, as does the first start of `consume`";
 
 /// The fix for what an operator's role cannot check.
 pub const OTHER_ROLE_FIX: &str =
@@ -60,66 +61,29 @@ impl Level {
 pub struct Uses<'a> {
     /// The subscriptions of one consumer.
     pub subscriptions: &'a [Subscription],
-    /// Whether it has a retention.
-    pub retention: bool,
-    /// Whether the outbox need not be checked.
-    pub skips_outbox: bool,
-    /// Whether the role may be an operator's, which lacks a consumer's or relay's privileges on purpose.
+    /// Whether the role may lack a worker's privileges on purpose, even if there are subscriptions.
     pub may_be_operator: bool,
 }
 
 impl Admin {
-    /// Checks the tables and privileges, and adds the [status](Self::status).
-    /// [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
+    /// Checks the tables and privileges, and adds the [status](Self::status). Unless a consumer is to start with this role, it may be a
+    /// worker or a reader. [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn check_tables(&self, uses: Uses<'_>) -> Vec<Finding> {
-        let mut consumer = self.inbox.check_start().await;
-        if consumer.is_ok() && uses.retention {
-            consumer = self.inbox.check_retention().await;
-        }
-        if consumer.is_ok() && uses.subscriptions.iter().any(|it| !it.has_failures_at_broker()) {
-            consumer = self.failure_store.check().await;
-        }
-        let is_readable = uses.may_be_operator && self.inbox.consumers().await.is_ok();
-        let relay = if uses.skips_outbox { Ok(()) } else { self.outbox.check_start().await };
-        let sides = [(Side::Inbox, consumer.is_ok()), (Side::Outbox, relay.is_ok() && !uses.skips_outbox)];
-        let usable =
-            Vec::from_iter(sides.into_iter().filter_map(|(side, is_usable)| is_usable.then_some(side)));
-        let mut others = self.check_status(uses, &usable).await.unwrap_or_else(|error| {
-            vec![Finding::unchecked("the status", self.explain(&error).0, "fix the cause named")]
-        });
-        if !uses.may_be_operator {
-            others.extend(self.check_optional_tables(&usable).await);
-        }
-        if consumer.is_ok()
-            && uses.retention
-            && let Err(error) = self.progress.check().await.and(self.failures.exists().await)
-        {
-            let what = format!("nothing is pruned: {}", self.explain(&error).0);
-            others.push(Finding::warn("the inbox retention", what, FIX));
-        }
-        // A service may need only one of the two, and have no privileges on the other.
-        let is_needed = [
-            !uses.subscriptions.is_empty() || relay.is_err(),
-            uses.subscriptions.is_empty() && consumer.is_err(),
-        ];
-        let checks = [("the inbox", consumer), ("the outbox", relay)];
-        let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
-            let error = checked.err()?;
-            let (cause, advice) = self.explain(&error);
-            if is_readable && error.fault() != Fault::Unsafe {
-                return Some(Finding::unchecked(
-                    place,
-                    format!("this role cannot use it: {cause}"),
-                    OTHER_ROLE_FIX,
-                ));
-            }
-            let create = if is_needed { Finding::refuse } else { Finding::warn };
-            Some(create(place, format!("it cannot be used as it is: {cause}"), advice.unwrap_or(FIX)))
+        let mut findings = match self.check_worker().await {
+            Ok(()) => Vec::new(),
+            Err(error) => self.explain_refusal(uses, &error).await,
         };
-        checks.into_iter().zip(is_needed).filter_map(finding).chain(others).collect()
+        let is_refused = findings.iter().any(|finding| finding.severity == Severity::Refuse);
+        match self.check_status(uses, is_refused).await {
+            Ok(status) => findings.extend(status),
+            Err(error) => {
+                findings.push(Finding::unchecked("the status", self.explain(&error).0, "fix the cause named"))
+            }
+        }
+        findings
     }
 
     /// Whether a consumer could start on this database with this role.
@@ -130,34 +94,40 @@ impl Admin {
         self.inbox.check_start().await.is_ok()
     }
 
-    /// What does not prevent a start.
-    async fn check_optional_tables(&self, usable: &[Side]) -> Vec<Finding> {
-        let (mut findings, cause) = (Vec::new(), |error| self.explain(&error).0);
-        for side in usable {
-            if let Some(facts) = self.control.facts()
-                && let Err(error) = facts.check(*side).await
-            {
-                let what = format!("this role cannot record it, so alerts may be missing: {}", cause(error));
-                findings.push(Finding::warn("the status", what, FIX));
-            }
-        }
-        if usable.contains(&Side::Outbox)
-            && let Err(error) = self.outbox.check_scheduling().await
-        {
-            let what = format!("a relay with this role does not publish them: {}", cause(error));
-            findings.push(Finding::warn("scheduled events", what, FIX));
-        }
-        findings
+    async fn check_worker(&self) -> Result<(), StoreError> {
+        self.inbox.check_start().await?;
+        self.outbox.check_start().await
     }
 
-    async fn check_status(&self, uses: Uses<'_>, usable: &[Side]) -> Result<Vec<Finding>, StoreError> {
-        let (backlogs, reports) = (self.backlogs().await?, self.reports().await?);
+    /// `of_worker` is the reason why a worker cannot start with this role.
+    async fn explain_refusal(&self, uses: Uses<'_>, of_worker: &StoreError) -> Vec<Finding> {
+        let refusal = |error: &StoreError| {
+            let (cause, advice) = self.explain(error);
+            Finding::refuse(PLACE, format!("they cannot be used as they are: {cause}"), advice.unwrap_or(FIX))
+        };
+        let must_be_worker = !uses.may_be_operator && !uses.subscriptions.is_empty();
+        if must_be_worker || of_worker.fault() == Fault::Unsafe {
+            return vec![refusal(of_worker)];
+        }
+        let what = format!("consumers and relays cannot start with this role: {}", self.explain(of_worker).0);
+        let not_a_worker = Finding::unchecked(PLACE, what, OTHER_ROLE_FIX);
+        match self.inbox.check_role(Role::Reader).await {
+            Ok(()) => vec![not_a_worker],
+            // The cause does not depend on the role.
+            Err(of_reader) if of_reader.to_string() == of_worker.to_string() => vec![refusal(&of_reader)],
+            Err(of_reader) => vec![refusal(&of_reader), not_a_worker],
+        }
+    }
+
+    async fn check_status(&self, uses: Uses<'_>, is_refused: bool) -> Result<Vec<Finding>, StoreError> {
+        let backlogs = self.backlogs().await?;
+        let reports = self.reports().await?;
         let mut status = Status::before_start(&reports, &backlogs, uses.subscriptions);
-        // A side that cannot be used has a finding already, or is not needed.
-        status
-            .findings
-            .retain(|it| it.kind != Kind::Unknown || uses.may_be_operator || usable.contains(&it.side));
-        Ok(status.findings.into_iter().map(|it| convert(it, reports.now)).collect())
+        if is_refused {
+            // The refusal already names the tables that cannot be read.
+            status.findings.retain(|finding| finding.kind != Kind::Unknown);
+        }
+        Ok(status.findings.into_iter().map(|finding| convert(finding, reports.now)).collect())
     }
 }
 

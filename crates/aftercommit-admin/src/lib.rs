@@ -31,18 +31,19 @@ mod stored;
 pub mod text;
 mod trace;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, ConsumerName, Fault, StoreError, chain};
-use aftercommit_inbox::audit::AuditLog;
+use aftercommit_core::{BoxFuture, ConsumerName, StoreError, chain};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore, StoredFailures};
-use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{InboxAdmin, InboxStore};
 use aftercommit_outbox::{Backlog, OutboxAdmin, OutboxStore};
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
+pub use aftercommit_inbox::admin::Role;
 pub use consumers::ConsumerReport;
 pub use events::{EventAction, EventSelection};
 pub use operation::{Operation, Operator};
@@ -64,36 +65,50 @@ pub struct Admin {
     failure_admin: Arc<dyn FailureAdmin>,
     failure_store: Arc<dyn FailureStore>,
     control: Arc<dyn ConsumerControl>,
-    progress: Arc<dyn ProgressStore>,
-    audit: Arc<dyn AuditLog>,
+    /// The roles whose check has passed.
+    passed: Arc<Mutex<HashSet<Role>>>,
     explain: Explain,
 }
 
 impl Admin {
-    /// Takes an inbox and its outbox, as in `Admin::new(store.clone(), store.outbox())`.
+    /// Takes an inbox and its outbox, as in `Admin::new(store.clone(), store.outbox())`. It does not use the database; see
+    /// [`check`](Self::check).
     ///
     /// # Errors
-    /// [`Fault::Schema`] if a custom store lacks one of the optional parts that operators need.
+    /// As [`StoredFailures::new`].
     pub fn new(
         inbox: impl InboxStore + InboxAdmin,
         outbox: impl OutboxStore + OutboxAdmin,
     ) -> Result<Self, StoreError> {
-        let missing = |method| {
-            let what =
-                format!("the {} store does not support operators; implement its `{method}`", inbox.product());
-            StoreError::new(Fault::Schema, what)
-        };
         Ok(Self {
             failures: StoredFailures::new(&inbox)?,
-            failure_admin: inbox.failure_admin().ok_or_else(|| missing("failure_admin"))?,
-            failure_store: inbox.failure_store().ok_or_else(|| missing("failure_store"))?,
-            control: inbox.consumer_control().ok_or_else(|| missing("consumer_control"))?,
-            progress: inbox.progress_store().ok_or_else(|| missing("progress_store"))?,
-            audit: inbox.audit_log().ok_or_else(|| missing("audit_log"))?,
+            failure_admin: inbox.failure_admin(),
+            failure_store: inbox.failure_store(),
+            control: inbox.consumer_control(),
+            passed: Arc::default(),
             inbox: Arc::new(inbox),
             outbox: Arc::new(outbox),
             explain: |error| (chain(error), None),
         })
+    }
+
+    /// Checks the schema and the privileges of a role, unless that check has passed before.
+    ///
+    /// [`record`](Self::record) checks an operator's privileges by itself, and [`status`](Self::status) a reader's. Call this before
+    /// any other report, from which row-level security could otherwise hide rows without an error.
+    ///
+    /// # Errors
+    /// As [`InboxAdmin::check_role`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn check(&self, role: Role) -> Result<(), StoreError> {
+        let has_passed = self.passed.lock().iter().any(|passed| [role, Role::Operator].contains(passed));
+        if !has_passed {
+            self.inbox.check_role(role).await?;
+            self.passed.lock().insert(role);
+        }
+        Ok(())
     }
 
     /// As [`StoredFailures::retention`]. Default: 7 days.
@@ -114,7 +129,7 @@ impl Admin {
         (self.explain)(error)
     }
 
-    /// The inbox's records.
+    /// The inbox's records, and the sources' progress.
     #[must_use]
     pub fn inbox(&self) -> &dyn InboxAdmin {
         &*self.inbox
@@ -132,22 +147,10 @@ impl Admin {
         &self.failures
     }
 
-    /// The pauses and instances.
+    /// The pauses, instances, deployments and audit log.
     #[must_use]
     pub fn control(&self) -> &dyn ConsumerControl {
         &*self.control
-    }
-
-    /// The sources' progress.
-    #[must_use]
-    pub fn progress(&self) -> &dyn ProgressStore {
-        &*self.progress
-    }
-
-    /// The audit log.
-    #[must_use]
-    pub fn audit_log(&self) -> &dyn AuditLog {
-        &*self.audit
     }
 
     /// As [`OutboxStore::backlog`]. It reads every unpublished event.
@@ -159,6 +162,17 @@ impl Admin {
     /// Cancel safe: it only reads.
     pub async fn backlog(&self) -> Result<Backlog, StoreError> {
         self.outbox.current_backlog().await
+    }
+
+    /// Returns the database's time, in one request that reads no table.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        self.outbox.current_time().await
     }
 }
 
@@ -193,7 +207,7 @@ impl<S: InboxStore + InboxAdmin> Inbox for S {
 /// The same for [`OutboxStore`].
 trait Outbox: OutboxAdmin {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
-    fn check_scheduling(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn current_time(&self) -> BoxFuture<'_, Result<OffsetDateTime, StoreError>>;
     fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>>;
 }
 
@@ -202,8 +216,8 @@ impl<S: OutboxStore + OutboxAdmin> Outbox for S {
         self.check()
     }
 
-    fn check_scheduling(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        self.check_scheduled()
+    fn current_time(&self) -> BoxFuture<'_, Result<OffsetDateTime, StoreError>> {
+        self.now()
     }
 
     fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>> {

@@ -173,12 +173,7 @@ impl Admin {
             return Err(RebuildError::Refused(reason));
         }
         let report = |records| progress(RebuildProgress::Resetting(records));
-        let reset = self.deployment_store()?.begin_rebuild(
-            &rebuild.consumer,
-            &rebuild.tables,
-            after.messages(),
-            &report,
-        );
+        let reset = self.control.begin_rebuild(&rebuild.consumer, &rebuild.tables, after.messages(), &report);
         reset.await.map_err(|error| match error.fault() {
             Fault::Refused | Fault::Schema | Fault::Conflict => RebuildError::Store(error),
             _ => RebuildError::Unfinished(error),
@@ -203,8 +198,7 @@ impl Admin {
                 paused.iter().find(|it| ConditionKind::ReadyToRebuild.find(&it.conditions).is_none())
             {
                 return Err(RebuildError::Refused(format!(
-                    "its instance {} could repeat effects; replace it with one of the latest deployment, and grant that the \
-                     privileges on inbox_instances and inbox_rebuilds",
+                    "its instance {} could repeat effects; replace it with one of the latest deployment",
                     instance.process()
                 )));
             }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{StoreError, chain, inert};
-use aftercommit_inbox::audit::{AuditLog, DiscardLog, Progress, Status};
+use aftercommit_inbox::audit::{DiscardLog, Progress, Status};
+use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::admin::retry_conflicts;
 use aftercommit_inbox::letters::{Bulk, Objection, Outcome};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Admin, Operation, Operator};
+use crate::{Admin, Operation, Operator, Role};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -20,7 +21,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// cancelled.
 #[non_exhaustive]
 pub struct Recording {
-    entry: Option<(Arc<dyn AuditLog>, i64)>,
+    entry: Option<(Arc<dyn ConsumerControl>, i64)>,
     counts: Mutex<Counts>,
     pub(crate) discards: DiscardLog,
     stop: CancellationToken,
@@ -35,10 +36,10 @@ struct Counts {
 
 impl Admin {
     /// Commits the entry of a change that is about to begin. `selected` is the number of its items, if they were counted. `stop` is
-    /// cancelled when an operator [asks for that](AuditLog::request_stop).
+    /// cancelled when an operator [asks for that](ConsumerControl::request_stop).
     ///
     /// # Errors
-    /// As [`AuditLog::begin`].
+    /// As [`check`](Self::check) for an operator, or if the statement fails.
     ///
     /// # Cancel safety
     /// A dropped future may leave an entry, which is listed as interrupted.
@@ -49,15 +50,16 @@ impl Admin {
         selected: Option<u64>,
         stop: CancellationToken,
     ) -> Result<Recording, StoreError> {
+        self.check(Role::Operator).await?;
         let change = operation.by(operator, selected);
-        let id = retry_conflicts(|| self.audit.begin(&change)).await?;
-        let discards = DiscardLog::new(Arc::clone(&self.audit), id);
-        Ok(Recording { entry: Some((Arc::clone(&self.audit), id)), discards, ..Recording::disabled(stop) })
+        let id = retry_conflicts(|| self.control.begin_change(&change)).await?;
+        let discards = DiscardLog::new(Arc::clone(&self.control), id);
+        Ok(Recording { entry: Some((Arc::clone(&self.control), id)), discards, ..Recording::disabled(stop) })
     }
 }
 
 impl Recording {
-    /// Creates one without an entry, for a dry run or where there is no audit log.
+    /// Creates one without an entry, for a dry run or a full database.
     #[must_use]
     pub fn disabled(stop: CancellationToken) -> Self {
         Self { entry: None, counts: Mutex::default(), discards: DiscardLog::default(), stop }
@@ -132,7 +134,7 @@ impl Recording {
             Err(error) => self.progress(Status::Failed, Some(chain(error))),
         };
         if let Some((log, id)) = &self.entry
-            && let Err(error) = retry_conflicts(|| log.update(*id, &progress)).await
+            && let Err(error) = retry_conflicts(|| log.update_change(*id, &progress)).await
         {
             tracing::error!(entry = id, error = %inert(chain(&error)), "failed to record the result of a change in the audit log");
         }
@@ -142,7 +144,7 @@ impl Recording {
     async fn report_until(&self, ended: &CancellationToken) {
         let Some((log, id)) = &self.entry else { return };
         while ended.run_until_cancelled(sleep(UPDATE_INTERVAL)).await.is_some() {
-            match log.update(*id, &self.progress(Status::Running, None)).await {
+            match log.update_change(*id, &self.progress(Status::Running, None)).await {
                 Ok(true) => self.stop.cancel(),
                 Ok(false) => {}
                 Err(error) => {

@@ -85,12 +85,9 @@ impl Admin {
         Ok(self.failure_admin.sources().await?.into_iter().filter_map(unread).collect())
     }
 
-    /// The consumer and source of each responsive instance. None are known without access to their table, which is optional.
+    /// The consumer and source of each responsive instance.
     async fn running_sources(&self) -> Result<BTreeSet<(String, String)>, StoreError> {
-        let mut instances = match self.control.instances(None).await {
-            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused) => Vec::new(),
-            instances => instances?,
-        };
+        let mut instances = self.control.instances(None).await?;
         instances.retain(|it| it.state != InstanceState::Unresponsive);
         Ok(instances.into_iter().map(|it| (it.consumer, it.source)).collect())
     }

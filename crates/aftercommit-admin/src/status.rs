@@ -11,7 +11,6 @@
 //! ```
 
 mod blocked;
-mod fallback;
 mod finding;
 mod instances;
 mod messages;

@@ -11,7 +11,7 @@ use crate::Admin;
 
 const MAX_CHANGES: usize = 100;
 
-/// The result of [`Admin::trace`]. Each part has its own result, because a role may be allowed to read only some tables.
+/// The result of [`Admin::trace`]. Each part has its own result, so that one table's error does not hide the others.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Trace {
@@ -39,7 +39,7 @@ impl Admin {
         let ((scheduled, outbox), (stored, inbox), changes) = tokio::join!(
             async { (self.outbox.list_scheduled(&event, 1).await, self.outbox.list(&event, 1).await) },
             async { (self.stored_messages(None, id).await, self.inbox_entries(None, id).await) },
-            self.audit.list(&changes, MAX_CHANGES),
+            self.control.changes(&changes, MAX_CHANGES),
         );
         Trace { scheduled, outbox, stored, inbox, changes }
     }

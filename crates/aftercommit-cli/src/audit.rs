@@ -2,9 +2,10 @@
 
 mod discarded;
 
-use aftercommit::admin::{Admin, Operation, Operator, Recording};
+use aftercommit::admin::{Admin, Operation, Operator, Recording, Role};
 use aftercommit::core::Fault;
-use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog};
+use aftercommit::inbox::audit::{AuditEntry, AuditFilter};
+use aftercommit::inbox::control::ConsumerControl;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use serde_json::json;
@@ -39,7 +40,7 @@ pub(crate) async fn record(
     let operator = Operator::new(operator_name(), "cli");
     let record = async { Ok(admin.record(&operator, operation, None, stop.clone()).await) };
     match unless_stopped(stop, "the database", record).await? {
-        Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Full) => {
+        Err(error) if error.fault() == Fault::Full => {
             output::err(format!("not recording this change in the audit log: {}", describe(&error)));
             Ok(Recording::disabled(stop.clone()))
         }
@@ -55,10 +56,10 @@ pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CommandError> {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
         let read = async {
-            let admin = database.admin()?;
+            let admin = database.admin_for(Role::Reader, failed).await?;
             match args.change {
-                Some(change) => discarded::list(admin.audit_log(), change, args).await,
-                None => list(admin.audit_log(), args).await,
+                Some(change) => discarded::list(admin.control(), change, args).await,
+                None => list(admin.control(), args).await,
             }
         };
         let code = unless_stopped(stop, "the database", read).await;
@@ -68,16 +69,10 @@ pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CommandError> {
     .await
 }
 
-async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CommandError> {
+async fn list(control: &dyn ConsumerControl, args: &AuditArgs) -> Result<u8, CommandError> {
     let mut filter = AuditFilter::default();
     filter.message_id.clone_from(&args.id);
-    print(&log.list(&filter, args.limit).await.map_err(failed)?, args.json);
-    // Otherwise an empty result would suggest that nobody discarded the message.
-    if args.id.is_some()
-        && let Err(error) = log.discarded(0, 0, 0).await
-    {
-        output::err(format!("warning: bulk discards were not searched: {}", describe(&error)));
-    }
+    print(&control.changes(&filter, args.limit).await.map_err(failed)?, args.json);
     Ok(exit::OK)
 }
 

@@ -6,8 +6,9 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use aftercommit::admin::Admin;
+use aftercommit::admin::{Admin, Role};
 use aftercommit::console::{Access, Console, PathPrefix, User};
+use aftercommit::core::StoreError;
 use aftercommit_diagnostics::command::CommandError;
 use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
@@ -32,8 +33,9 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     stoppable("finishing the current batch", async |stop| {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
-        let admin = retention.into_iter().fold(database.admin()?, Admin::retention);
-        unless_stopped(stop, "the database", require_tables(&admin)).await?;
+        let role = if args.read_only { Role::Reader } else { Role::Operator };
+        let admin = unless_stopped(stop, "the database", database.admin_for(role, refused)).await?;
+        let admin = retention.into_iter().fold(admin, Admin::retention);
         let (name, subject) =
             (database.name(), Arc::new(Subject::of_console(url, config, retention, &store)));
         let configure = |console: Console| {
@@ -52,19 +54,11 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     .await
 }
 
-/// A wrong schema or prefix must not start. A role may be allowed to read only the inbox or only the outbox.
-async fn require_tables(admin: &Admin) -> Result<(), CommandError> {
-    const ADVICE: &str = "check the database, --schema, --table-prefix and the role's privileges; `aftercommit migrate` with the same \
-        options creates missing tables";
-    match admin.inbox().consumers().await {
-        Err(error) if admin.outbox().list(&Default::default(), 1).await.is_err() => {
-            Err(CommandError::failed(
-                format!("failed to read the inbox and the outbox: {}", admin.explain(&error).0),
-                ADVICE,
-            ))
-        }
-        _ => Ok(()),
-    }
+/// The error of the startup check.
+fn refused(error: StoreError) -> CommandError {
+    const ADVICE: &str = "check the database, --schema and --table-prefix; `aftercommit migrate` with the same options creates the \
+        tables, and --read-only needs only SELECT on them";
+    CommandError::context_or("failed to use the inbox and the outbox", ADVICE)(error)
 }
 
 /// A bound address, and the credentials that it needs.

@@ -6,7 +6,7 @@ mod rebuild;
 
 use std::time::{Duration, Instant};
 
-use aftercommit::admin::Operation;
+use aftercommit::admin::{Admin, Operation, Role};
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::control::{ConsumerControl, InstanceState};
 use aftercommit_diagnostics::command::CommandError;
@@ -42,58 +42,46 @@ async fn execute(
     database: &Database,
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
+    let role = if matches!(command, ConsumerCommand::List(_)) { Role::Reader } else { Role::Operator };
+    let admin = &database.admin_for(role, failed).await?;
     let stored = match consumer {
-        Some(name) => Some(ConsumerName::new(known::stored_name(&database.admin()?, name.as_str()).await)?),
+        Some(name) => Some(ConsumerName::new(known::stored_name(admin, name.as_str()).await)?),
         None => None,
     };
     let consumer = stored.as_ref();
     // A config file's consumer may not have started yet.
     match (command, consumer.filter(|_| command.target().consumer.is_some())) {
         (ConsumerCommand::Pause(args), Some(name)) if !args.force => {
-            require_known(name, database, ", or pass --force").await?
+            require_known(name, admin, ", or pass --force").await?
         }
         (ConsumerCommand::Resume(_) | ConsumerCommand::Rebuild(_), Some(name)) => {
-            require_known(name, database, "").await?
+            require_known(name, admin, "").await?
         }
-        _ => known::warn(&database.admin()?, consumer.map(ConsumerName::as_str), stop).await?,
+        _ => known::warn(admin, consumer.map(ConsumerName::as_str), stop).await?,
     }
     match (command, consumer) {
-        (ConsumerCommand::List(target), _) => {
-            list::run(database.admin()?.control(), consumer, target.json).await
-        }
-        (ConsumerCommand::Pause(args), Some(consumer)) => pause(args, consumer, database).await,
-        (ConsumerCommand::Resume(target), Some(consumer)) => resume(target, consumer, database).await,
-        (ConsumerCommand::Rebuild(args), Some(consumer)) => {
-            rebuild::run(args, consumer, &database.admin()?).await
-        }
+        (ConsumerCommand::List(target), _) => list::run(admin.control(), consumer, target.json).await,
+        (ConsumerCommand::Pause(args), Some(consumer)) => pause(args, consumer, admin).await,
+        (ConsumerCommand::Resume(target), Some(consumer)) => resume(target, consumer, admin).await,
+        (ConsumerCommand::Rebuild(args), Some(consumer)) => rebuild::run(args, consumer, admin).await,
         (_, None) => {
             Err(CommandError::Usage("no consumer is named; pass --consumer NAME or --config FILE".to_owned()))
         }
     }
 }
 
-/// Like [`known::require`], for a role that may have only the privileges to pause.
-async fn require_known(consumer: &ConsumerName, database: &Database, hint: &str) -> Result<(), CommandError> {
-    let admin = database.admin()?;
-    let control = admin.control();
-    if !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
-        || !control.pauses(Some(consumer)).await.map_err(failed)?.is_empty()
-        || !database.is_empty_for(consumer).await.map_err(failed)?
-    {
-        return Ok(());
-    }
-    let unlisted = |_| Some(format!("unknown consumer {}", printable(consumer.as_str())));
-    let unknown = known::unknown(&admin, consumer.as_str()).await.unwrap_or_else(unlisted);
+/// Like [`known::require`], with a hint.
+async fn require_known(consumer: &ConsumerName, admin: &Admin, hint: &str) -> Result<(), CommandError> {
+    let unknown = known::unknown(admin, consumer.as_str()).await.map_err(failed)?;
     unknown.map_or(Ok(()), |what| Err(CommandError::Usage(format!("{what}; check the name{hint}"))))
 }
 
-async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CommandError> {
-    let admin = database.admin()?;
+async fn pause(args: &PauseArgs, consumer: &ConsumerName, admin: &Admin) -> Result<u8, CommandError> {
     let (control, name) = (admin.control(), printable(consumer.as_str()));
     let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
     let reason = args.reason.clone().or(earlier.map(|pause| pause.reason)).unwrap_or_default();
     let operation = Operation::Pause(consumer.as_str(), &reason);
-    let recording = audit::record(&admin, &operation, false, &CancellationToken::new()).await?;
+    let recording = audit::record(admin, &operation, false, &CancellationToken::new()).await?;
     admin.pause(consumer, &reason, recording).await.map_err(failed)?;
     let [paused, pending, unresponsive] = wait(control, consumer, args.wait.unwrap_or_default()).await?;
     if args.target.json {
@@ -140,15 +128,9 @@ async fn wait(
     }
 }
 
-async fn resume(
-    target: &TargetArgs,
-    consumer: &ConsumerName,
-    database: &Database,
-) -> Result<u8, CommandError> {
-    let admin = database.admin()?;
+async fn resume(target: &TargetArgs, consumer: &ConsumerName, admin: &Admin) -> Result<u8, CommandError> {
     let recording =
-        audit::record(&admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new())
-            .await?;
+        audit::record(admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new()).await?;
     let (was_paused, name) =
         (admin.resume(consumer, recording).await.map_err(failed)?, printable(consumer.as_str()));
     if target.json {

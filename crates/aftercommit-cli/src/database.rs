@@ -12,8 +12,8 @@ mod sqlite;
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::admin::Admin;
-use aftercommit::core::{ConsumerName, StoreError};
+use aftercommit::admin::{Admin, Role};
+use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{Advice, DatabaseKind, describe};
@@ -124,6 +124,18 @@ impl Database {
         with_store!(self, |store| aftercommit_mirror::MirrorDatabase::for_mirrors(store))
     }
 
+    /// Runs an operator command's startup check. `failed` adds the command's advice to a refusal.
+    pub(crate) async fn admin_for(
+        &self,
+        role: Role,
+        failed: fn(StoreError) -> CommandError,
+    ) -> Result<Admin, CommandError> {
+        let admin = self.admin()?;
+        admin.check(role).await.map_err(failed)?;
+        Ok(admin)
+    }
+
+    /// Without a startup check; see [`admin_for`](Self::admin_for).
     pub(crate) fn admin(&self) -> Result<Admin, CommandError> {
         let admin: Result<Admin, StoreError> =
             with_store!(self, |store| Admin::new(store.clone(), store.outbox()));
@@ -140,10 +152,6 @@ impl Database {
 
     pub(crate) fn product(&self) -> &'static str {
         with_store!(self, |store| store.product())
-    }
-
-    pub(crate) async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        with_store!(self, |store| store.is_empty_for(consumer).await)
     }
 
     /// Closing the last connection to an SQLite file removes its write-ahead log. It gives up after a few seconds, because

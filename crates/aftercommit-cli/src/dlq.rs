@@ -15,6 +15,7 @@ mod unread;
 
 use std::time::Duration;
 
+use aftercommit::admin::Role;
 use aftercommit::core::{BrokerError, StoreError};
 use aftercommit::inbox::letters::LettersError;
 use aftercommit_diagnostics::command::CommandError;
@@ -35,7 +36,7 @@ pub(crate) async fn run(command: DlqCommand) -> Result<u8, CommandError> {
             DlqCommand::Letters(command) => &**command,
             DlqCommand::Move(args) => return stored::move_messages(args, stop).await,
         };
-        let target = &Target::new(command.letters(), stop).await?;
+        let target = &Target::new(command.letters(), role(command), stop).await?;
         match command {
             LettersCommand::Stats(args) => stats::run(args, target).await,
             LettersCommand::List(args) => inspect::list(args, target).await,
@@ -48,6 +49,19 @@ pub(crate) async fn run(command: DlqCommand) -> Result<u8, CommandError> {
         }
     })
     .await
+}
+
+const fn role(command: &LettersCommand) -> Role {
+    let changes = match command {
+        LettersCommand::Stats(_)
+        | LettersCommand::List(_)
+        | LettersCommand::Show(_)
+        | LettersCommand::Export(_) => false,
+        LettersCommand::Replay(args) => !args.action.dry_run,
+        LettersCommand::Discard(args) => !args.dry_run,
+        LettersCommand::Import(_) | LettersCommand::DeadLetter(_) => true,
+    };
+    if changes { Role::Operator } else { Role::Reader }
 }
 
 const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \

@@ -7,6 +7,7 @@ mod prune;
 mod show;
 mod stats;
 
+use aftercommit::admin::Role;
 use aftercommit::core::StoreError;
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,7 @@ pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CommandError>
         let records = command.records();
         let opened = Database::open(&url, &records.store, LABEL);
         let database = unless_stopped(stop, "the database", opened).await?;
-        let admin = &database.admin()?;
+        let admin = &unless_stopped(stop, "the database", database.admin_for(role(&command), failed)).await?;
         known::warn(admin, records.consumer(), stop).await?;
         let inbox = admin.inbox();
         let done = match &command {
@@ -39,6 +40,14 @@ pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CommandError>
         done
     })
     .await
+}
+
+const fn role(command: &RecordsCommand) -> Role {
+    match command {
+        RecordsCommand::Prune(args) if !args.dry_run => Role::Operator,
+        RecordsCommand::Forget(_) => Role::Operator,
+        _ => Role::Reader,
+    }
 }
 
 /// Runs a query that may read the whole inbox.

@@ -67,9 +67,10 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
         version.map_err(CommandError::context_or("failed to read the schema version", advice))
     };
     let migrated = async {
-        let before = version().await?;
+        // The migration's error comes first, because it names the privileges that are missing.
+        let before = version().await;
         with_store!(database, |store| store.migrate().await).map_err(failed)?;
-        Ok::<_, CommandError>((before, version().await?))
+        Ok::<_, CommandError>((before?, version().await?))
     };
     let (before, after) = wait::with_notice(migrated, async || backend.lock_holders().await).await?;
     let checked = async {
@@ -85,12 +86,11 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
 
 /// Applied versions are recorded, so a migration does not recreate what was dropped later. The check finds that.
 fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), CommandError> {
-    const RESTORE: &str = "if a privilege is missing, grant it; otherwise restore what was dropped or altered from a backup; or, if \
-        the data is not needed, drop all tables that `migrate` creates, including inbox_schema_versions, and run it again";
+    const ADVICE: &str = "fix the cause named above, then run the command again";
     match checked {
         Ok(()) => Ok(()),
         Err(error) if error.fault() == Fault::Schema => {
-            Err(CommandError::context_or(format!("the tables in {location} are unusable"), RESTORE)(error))
+            Err(CommandError::context_or(format!("the tables in {location} are unusable"), ADVICE)(error))
         }
         Err(error) => {
             output::err(format!(

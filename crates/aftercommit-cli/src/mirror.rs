@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use aftercommit::Subscription;
-use aftercommit::admin::Admin;
+use aftercommit::admin::{Admin, Role};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, check_database_url};
 use aftercommit_mirror::{Connector, Databases, Mirror, Original, Outcome, Pair, inspect, setup, verify};
@@ -61,7 +61,8 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
                     check(&databases, &pairs, connector.as_deref(), args.json).await
                 }
                 MirrorCommand::Verify { wait, limit, .. } => {
-                    compare(&databases, &copy.admin()?, pairs, *wait, *limit, args.json).await
+                    let admin = copy.admin_for(Role::Reader, crate::inbox::error::failed).await?;
+                    compare(&databases, &admin, pairs, *wait, *limit, args.json).await
                 }
             }
         };

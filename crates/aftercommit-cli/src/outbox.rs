@@ -6,7 +6,7 @@ mod inspect;
 mod report;
 mod scheduled;
 
-use aftercommit::admin::EventAction;
+use aftercommit::admin::{EventAction, Role};
 use aftercommit::core::StoreError;
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ pub(crate) async fn run(mut command: OutboxCommand) -> Result<u8, CommandError> 
         let events = command.events();
         let opened = Database::open(&url, &events.store, LABEL);
         let database = unless_stopped(stop, opened).await?;
-        let admin = &database.admin()?;
+        let admin = &unless_stopped(stop, database.admin_for(role(command), failed)).await?;
         let outbox = admin.outbox();
         let done = match command {
             OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
@@ -48,6 +48,16 @@ pub(crate) async fn run(mut command: OutboxCommand) -> Result<u8, CommandError> 
         done
     })
     .await
+}
+
+const fn role(command: &OutboxCommand) -> Role {
+    let action = match command {
+        OutboxCommand::List(_) | OutboxCommand::Show(_) | OutboxCommand::Stats(_) => return Role::Reader,
+        OutboxCommand::Retry(args) => &args.action,
+        OutboxCommand::Cancel(args) => args,
+        OutboxCommand::Discard(args) => &args.action,
+    };
+    if action.dry_run { Role::Reader } else { Role::Operator }
 }
 
 async fn unless_stopped<T>(

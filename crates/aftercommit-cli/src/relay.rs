@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit::core::{Signal, inert, is_terminal_control};
-use aftercommit::inbox::{InboxStore, RetentionStore};
+use aftercommit::inbox::InboxStore;
 use aftercommit::outbox::{HasOutbox, OutboxStore, Relay};
 use aftercommit::program::Program;
 use aftercommit::{Broker, ServiceError};
@@ -71,7 +71,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run<S: InboxStore + RetentionStore + HasOutbox + Clone>(
+    async fn run<S: InboxStore + HasOutbox + Clone>(
         self,
         program: &Program,
         store: &S,

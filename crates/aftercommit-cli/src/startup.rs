@@ -13,7 +13,8 @@ use tokio_util::sync::CancellationToken;
 use crate::args::ServiceArgs;
 use crate::relay;
 
-const INBOX_ADVICE: &str = "fix the cause named above; `aftercommit migrate` creates the inbox tables";
+const INBOX_ADVICE: &str =
+    "fix the cause named above; `aftercommit migrate` creates the inbox and outbox tables";
 const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
 
 /// Serves the endpoints, if they are requested. That comes first, so that probes succeed while the process
@@ -66,7 +67,9 @@ pub(crate) fn failed(error: ServiceError) -> CommandError {
         (ServiceError::Config(_) | ServiceError::Relay(RelayError::Config(_)), _)
         | (_, Some(ConsumerError::Config(_))) => return CommandError::Usage(describe(&error)),
         _ if error.is_retryable() => None,
-        (ServiceError::Migrate(_), _) | (_, Some(ConsumerError::Store(_))) => Some(INBOX_ADVICE),
+        (ServiceError::Migrate(_) | ServiceError::Check(_), _) | (_, Some(ConsumerError::Store(_))) => {
+            Some(INBOX_ADVICE)
+        }
         (ServiceError::Relay(RelayError::Store(_)), _) => Some(relay::TABLES_ADVICE),
         (_, Some(ConsumerError::Topology(_))) => Some(TOPOLOGY_ADVICE),
         _ => None,

@@ -1,7 +1,7 @@
 //! `status`, `status acknowledge` and `status forget-relays`.
 
 use aftercommit::admin::status::{Finding, Kind, Severity};
-use aftercommit::admin::{Admin, Operation};
+use aftercommit::admin::{Admin, Operation, Role};
 use aftercommit::core::facts::LossKind;
 use aftercommit::core::inert;
 use aftercommit_diagnostics::command::CommandError;
@@ -25,7 +25,8 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
     stoppable("closing the database", async |stop| {
         let open = Database::open(&url, &store, DatabaseLabel::ONLY);
         let database = unless_stopped(stop, "the database", open).await?;
-        let admin = database.admin()?;
+        let role = if args.command.is_some() { Role::Operator } else { Role::Reader };
+        let admin = unless_stopped(stop, "the database", database.admin_for(role, failed)).await?;
         let done = match &args.command {
             None => unless_stopped(stop, "the database", show(&admin, args)).await,
             Some(StatusCommand::Acknowledge { consumer, .. }) => {
@@ -112,7 +113,7 @@ async fn acknowledge(
             .await?;
     let reports =
         unless_stopped(stop, "the database", async { admin.reports().await.map_err(failed) }).await?;
-    let advice = "fix the cause named above; `aftercommit migrate` creates missing tables";
+    let advice = "fix the cause named above, then run the command again";
     let mut losses = reports
         .losses
         .map_err(|it| CommandError::failed(format!("failed to read the losses: {}", it.reason), advice))?;

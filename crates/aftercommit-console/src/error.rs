@@ -85,7 +85,7 @@ impl PageError {
     }
 }
 
-/// The result of one part of a page. A missing table or privilege affects only that part, and an outage fails the page.
+/// The result of one part of a page. An error of its table affects only that part, and an outage fails the page.
 pub(crate) fn part<T>(
     admin: &Admin,
     name: &str,

@@ -67,13 +67,14 @@ pub struct Console {
 }
 
 impl Console {
-    /// Creates a console. It reads the database only for a request.
+    /// Creates a console. It reads the database only for a request. Its pages show an error until the database's role has passed the
+    /// [check](Admin::check) for an operator, or for a reader if the console is [read-only](Self::read_only).
     #[must_use]
     pub fn new(admin: Admin, access: Access) -> Self {
-        let failures = admin.failures().clone();
+        let clock = admin.clone();
         let reads = reads::Reads::new(Arc::new(move || {
-            let failures = failures.clone();
-            Box::pin(async move { drop(failures.is_readable().await) })
+            let clock = clock.clone();
+            Box::pin(async move { drop(clock.now().await) })
         }));
         Self {
             admin,

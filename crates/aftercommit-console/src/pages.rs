@@ -20,12 +20,14 @@ mod selection;
 
 use std::sync::Arc;
 
+use aftercommit_admin::Role;
 use aftercommit_core::{Message, is_terminal_control};
 use askama::Template;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use axum::routing::{MethodRouter, get, post};
 use time::OffsetDateTime;
@@ -54,7 +56,6 @@ type PageResult = Result<Response, PageError>;
 
 pub(crate) fn routes() -> Router<Arc<Console>> {
     Router::new()
-        .route("/", get(home))
         .route("/overview", get(overview::show))
         .route("/pause", get(pause::confirm).post(pause::pause))
         .route("/resume", post(pause::resume))
@@ -68,14 +69,24 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/event-body", get(event::body))
         .route("/event-action", get(event_action::confirm).post(event_action::start))
         .route("/event-cancel", get(cancel::confirm).post(cancel::start))
-        .route("/doctor", get(doctor::show))
         .route("/audit", get(audit::list))
         .route("/change", get(audit::show))
         .route("/stop", post(audit::stop))
+        .route_layer(from_fn(check_role))
+        .route("/", get(home))
+        // It lists a refusal among its findings.
+        .route("/doctor", get(doctor::show))
         .route("/console.css", asset("text/css; charset=utf-8", include_str!("../assets/console.css")))
         .route("/console.js", asset("text/javascript; charset=utf-8", include_str!("../assets/console.js")))
         .route("/icon.svg", asset("image/svg+xml", include_str!("../assets/icon.svg")))
         .fallback(async || PageError::not_found("The console has no such page.", "Check the address."))
+}
+
+/// Only the first request that passes asks the database.
+async fn check_role(session: Session, request: Request, next: Next) -> PageResult {
+    let role = if session.console.is_read_only { Role::Reader } else { Role::Operator };
+    session.admin().check(role).await?;
+    Ok(next.run(request).await)
 }
 
 async fn home(request: Request) -> Redirect {

@@ -63,8 +63,6 @@ pub enum ConditionKind {
     NoProgress,
     /// It cannot prune the inbox.
     RetentionBlocked,
-    /// It cannot count or publish scheduled events.
-    ScheduledInaccessible,
     /// It is paused, and would publish no event again if its consumer were rebuilt.
     ReadyToRebuild,
     /// Deliveries wait in it behind a failed one of their key.
@@ -81,7 +79,6 @@ impl ConditionKind {
         Self::CopyRefused,
         Self::NoProgress,
         Self::RetentionBlocked,
-        Self::ScheduledInaccessible,
         Self::ReadyToRebuild,
         Self::KeysBlocked,
         Self::SourceBlocked,
@@ -96,7 +93,6 @@ impl ConditionKind {
             Self::CopyRefused => "copy_refused",
             Self::NoProgress => "no_progress",
             Self::RetentionBlocked => "retention_blocked",
-            Self::ScheduledInaccessible => "scheduled_inaccessible",
             Self::ReadyToRebuild => "ready_to_rebuild",
             Self::KeysBlocked => "keys_blocked",
             Self::SourceBlocked => "source_blocked",

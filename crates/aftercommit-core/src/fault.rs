@@ -23,7 +23,7 @@ pub enum Fault {
     Unknown,
     /// A database setting could lose a committed transaction. Startup fails.
     Unsafe,
-    /// The aftercommit tables are missing or have another version. Startup fails.
+    /// The aftercommit tables are missing or have another version, or the role lacks a privilege on them. Startup fails.
     Schema,
 }
 
@@ -78,14 +78,5 @@ impl StoreError {
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         matches!(self.fault, Fault::Conflict | Fault::Unavailable | Fault::Unknown)
-    }
-}
-
-/// For optional tables: one that is missing or not accessible counts as empty.
-#[doc(hidden)]
-pub fn unless_inaccessible<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
-    match result {
-        Err(error) if error.fault() == Fault::Schema => Ok(T::default()),
-        result => result,
     }
 }

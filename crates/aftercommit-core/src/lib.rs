@@ -84,7 +84,7 @@ pub use dead_letter::{Detail, Diagnostics};
 pub use delivery::{Batch, Delivery, DeliveryId, Redelivered};
 pub use event_type::EventType;
 pub use failure::{Failure, FailureClass};
-pub use fault::{Fault, StoreError, unless_inaccessible};
+pub use fault::{Fault, StoreError};
 pub use headers::{HeaderValue, Headers};
 pub use health::Signal;
 pub use history::History;

@@ -1,13 +1,11 @@
 //! Read-only inspection of the inbox, for operators.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Finding, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use crate::audit::AuditLog;
 use crate::retention::{MAX_AGE, RetentionStore, SourceProgress};
 
 /// Queries for operators. They block no consumer, and read the whole inbox unless both consumer and id are given.
@@ -16,6 +14,13 @@ use crate::retention::{MAX_AGE, RetentionStore, SourceProgress};
 /// All methods are cancel safe: they change nothing.
 #[async_trait]
 pub trait InboxAdmin: RetentionStore {
+    /// Checks the schema and the privileges of a role. It ignores the server's settings, so a reader passes on a standby.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`](crate::Fault::Schema), naming the fix, if a table or a privilege is missing or the tables have another
+    /// version. For an operator or a reader, also if row-level security may hide rows.
+    async fn check_role(&self, role: Role) -> Result<(), StoreError>;
+
     /// Returns at most `limit` entries, the most recent first.
     ///
     /// # Errors
@@ -28,35 +33,47 @@ pub trait InboxAdmin: RetentionStore {
     /// [`StoreError`] if the query fails.
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError>;
 
-    /// Like [`stats`](Self::stats), which it calls by default, with only what [`Summary::cutoff`] needs. The counts may be zero, and
+    /// Like [`stats`](Self::stats), with only what [`Summary::cutoff`] needs. The counts may be zero, and
     /// `oldest` and `newest` unset, so that the records need not be read.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
-        self.stats(consumer).await
-    }
+    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError>;
 
-    /// Returns the sorted names of the consumers that have records, attempts or stored messages. The SQL stores need one index lookup
-    /// for each; the default calls [`stats`](Self::stats).
+    /// Returns the sorted names of the consumers that have records, attempts or stored messages, with one index lookup for each.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn consumers(&self) -> Result<Vec<String>, StoreError> {
-        Ok(self.stats(None).await?.into_iter().map(|summary| summary.consumer).collect())
-    }
+    async fn consumers(&self) -> Result<Vec<String>, StoreError>;
 
-    /// Reports the database's settings that can lose commits. Default: none.
+    /// Reports the database's settings that can lose commits.
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.
-    async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
-        Ok(Vec::new())
-    }
+    async fn diagnose(&self) -> Result<Vec<Finding>, StoreError>;
+}
 
-    /// Returns the [audit log](crate::audit). Default: `None`.
-    fn audit_log(&self) -> Option<Arc<dyn AuditLog>> {
-        None
+/// What a database role is used for, which decides the privileges that it needs. A producer has no startup check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Role {
+    /// Consumers, deduplicators, relays and mirrors. They read and write every table except the audit log.
+    Worker,
+    /// Commands that change something, and the writable console. They read and write every table.
+    Operator,
+    /// Reports and the read-only console. They read every table.
+    Reader,
+}
+
+impl Role {
+    /// The role's name.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Worker => "worker",
+            Self::Operator => "operator",
+            Self::Reader => "reader",
+        }
     }
 }
 
@@ -177,8 +194,6 @@ pub struct Summary {
     pub pruned_through: Option<OffsetDateTime>,
     /// The sources that its instances have reported.
     pub sources: Vec<SourceProgress>,
-    /// Why its sources are unknown, if the role cannot read them.
-    pub sources_error: Option<String>,
 }
 
 impl Summary {
@@ -199,14 +214,13 @@ impl Summary {
             caught_up_at: None,
             pruned_through: None,
             sources: Vec::new(),
-            sources_error: None,
         }
     }
 
-    /// Whether the consumer reports how far it has consumed. It is assumed to if its sources are [unknown](Self::sources_error).
+    /// Whether the consumer reports how far it has consumed.
     #[must_use]
     pub const fn reports_progress(&self) -> bool {
-        self.retention.is_some() || !self.sources.is_empty() || self.sources_error.is_some()
+        self.retention.is_some() || !self.sources.is_empty()
     }
 
     /// The cutoff for pruning records older than `age` without counting downtime, or `None` if no record is safe to delete.

@@ -1,4 +1,4 @@
-//! The audit log of operators' changes; see [`InboxAdmin::audit_log`](crate::InboxAdmin::audit_log).
+//! The audit log of operators' changes; see [`ConsumerControl::begin_change`](crate::control::ConsumerControl::begin_change).
 //!
 //! An entry is committed before its change begins, so a crash cannot leave a change without one. The entry also carries the change's
 //! progress and a request to stop it, so that any process can show or stop a change that another runs.
@@ -7,8 +7,6 @@ mod discards;
 
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError};
-use async_trait::async_trait;
 use serde::Serialize;
 use time::OffsetDateTime;
 
@@ -16,61 +14,13 @@ pub use discards::{DiscardLog, Discarded};
 
 use crate::failures::admin::serialize_time;
 
-/// The audit log in a database.
-///
-/// # Errors
-/// Every method returns a [`StoreError`] if its statement fails. A write may then have been committed.
-///
-/// # Cancel safety
-/// All methods are cancel safe: each write is atomic.
-#[async_trait]
-pub trait AuditLog: Send + Sync {
-    /// Adds a running entry durably, and returns its id. Fails with [`Fault::Schema`] without the table or the
-    /// privileges on it.
-    async fn begin(&self, change: &Change) -> Result<i64, StoreError>;
-
-    /// Records the progress, durably unless it is still running. Returns whether a stop was requested.
-    async fn update(&self, id: i64, progress: &Progress) -> Result<bool, StoreError>;
-
-    /// Asks a running change to stop. The first request counts.
-    async fn request_stop(&self, id: i64, operator: &str) -> Result<(), StoreError>;
-
-    /// Returns at most `limit` entries, the newest first.
-    async fn list(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
-
-    /// Durably adds messages that the change with this id is about to discard; see [`DiscardLog`]. Fails with [`Fault::Schema`]
-    /// without their table or the privileges on it, and by default.
-    async fn add_discarded(&self, _id: i64, _messages: &[Discarded]) -> Result<(), StoreError> {
-        Err(unsupported("add_discarded"))
-    }
-
-    /// Records that the change did not discard the messages with these [numbers](Discarded::number). The default fails.
-    async fn withdraw_discarded(&self, _id: i64, _numbers: &[u64]) -> Result<(), StoreError> {
-        Err(unsupported("withdraw_discarded"))
-    }
-
-    /// Returns at most `limit` of the messages that a change discarded, in order, after a [number](Discarded::number) or 0. If the
-    /// change is running, has failed or was interrupted, the last ones may still exist. Fails like [`add_discarded`](Self::add_discarded).
-    async fn discarded(&self, _id: i64, _after: u64, _limit: usize) -> Result<Vec<Discarded>, StoreError> {
-        Err(unsupported("discarded"))
-    }
-}
-
-fn unsupported(method: &str) -> StoreError {
-    StoreError::new(
-        Fault::Schema,
-        format!("this audit log does not keep discarded messages; implement `{method}`"),
-    )
-}
-
 /// Selects entries. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuditFilter {
     /// Selects the entries up to this id.
     pub through: Option<i64>,
-    /// Selects the changes that named this message or event and, if the role can read them, those that
-    /// [discarded](AuditLog::discarded) it.
+    /// Selects the changes that named this message or event, and those that [discarded](Discarded) it.
     pub message_id: Option<String>,
 }
 

@@ -18,9 +18,9 @@ use aftercommit_core::{Failure, Message};
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
-use crate::lease::{LeaseHandler, LeaseStore, Leasing, VerifyingStore};
+use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
-use crate::retention::{Retention, RetentionStore};
+use crate::retention::Retention;
 use crate::scheduler::breaker::Selection;
 use crate::settings::Settings;
 use crate::settle::parked::{OnDeadLetter, Parked};
@@ -53,7 +53,7 @@ use crate::store::erased::AnyStore;
 pub struct Consumer<S: InboxStore> {
     pub(crate) store: Arc<S>,
     pub(crate) mode: Arc<Mode>,
-    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+    pub(crate) retention: Option<Retention>,
     pub(crate) settings: Settings,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
@@ -62,14 +62,14 @@ pub struct Consumer<S: InboxStore> {
 pub(crate) struct AnyConsumer {
     pub(crate) store: Arc<dyn AnyStore>,
     pub(crate) mode: Arc<Mode>,
-    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+    pub(crate) retention: Option<Retention>,
     pub(crate) settings: Settings,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
 impl AnyConsumer {
     pub(crate) fn retention_age(&self) -> Option<Duration> {
-        self.retention.as_ref().map(|(retention, _)| retention.age)
+        self.retention.map(|retention| retention.age)
     }
 }
 
@@ -79,7 +79,7 @@ impl<S: InboxStore> Clone for Consumer<S> {
         Self {
             store: Arc::clone(&self.store),
             mode: Arc::clone(&self.mode),
-            retention: self.retention.clone(),
+            retention: self.retention,
             settings: self.settings.clone(),
             on_dead_letter: self.on_dead_letter.clone(),
         }
@@ -163,7 +163,7 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// ```no_run
     /// # async fn call_billing(consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
-    /// # fn example(store: impl aftercommit_inbox::lease::VerifyingStore) {
+    /// # fn example(store: impl aftercommit_inbox::LeaseStore) {
     /// use aftercommit_inbox::{Consumer, Handled, Lease, lease_fn};
     ///
     /// let handler = lease_fn(|_, lease: Lease| async move {
@@ -176,10 +176,10 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn verified(store: S, handler: impl LeaseHandler<S>) -> Self
     where
-        S: VerifyingStore,
+        S: LeaseStore,
     {
         let store = Arc::new(store);
-        let leasing = Leasing { verifier: Some(store.clone()), ..Leasing::new(Arc::clone(&store), handler) };
+        let leasing = Leasing { is_verified: true, ..Leasing::new(Arc::clone(&store), handler) };
         Self::with_leasing(store, leasing)
     }
 
@@ -208,11 +208,8 @@ impl<S: InboxStore> Consumer<S> {
     /// Deletes this consumer's old inbox records in the background; see [`retention`](crate::retention). Takes a [`Retention`]
     /// or a [`Duration`]. Default: records are kept for ever.
     #[must_use]
-    pub fn retention(mut self, retention: impl Into<Retention>) -> Self
-    where
-        S: RetentionStore,
-    {
-        self.retention = Some((retention.into(), self.store.clone()));
+    pub fn retention(mut self, retention: impl Into<Retention>) -> Self {
+        self.retention = Some(retention.into());
         self
     }
 
@@ -423,6 +420,6 @@ impl<S: InboxStore> Consumer<S> {
     /// Returns how long inbox records are kept, if a [retention](Self::retention) is set.
     #[must_use]
     pub fn retention_age(&self) -> Option<Duration> {
-        self.retention.as_ref().map(|(retention, _)| retention.age)
+        self.retention.map(|retention| retention.age)
     }
 }

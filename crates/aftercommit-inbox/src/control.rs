@@ -7,7 +7,7 @@
 //! ```no_run
 //! # use aftercommit_core::{BoxError, ConsumerName};
 //! # async fn example(store: impl aftercommit_inbox::InboxStore) -> Result<(), BoxError> {
-//! let control = store.consumer_control().ok_or("this store cannot pause consumers")?;
+//! let control = store.consumer_control();
 //! let billing = ConsumerName::new("billing")?;
 //! control.pause(&billing, "the provider is under maintenance").await?;
 //! control.resume(&billing).await?;

@@ -33,10 +33,10 @@ use crate::store::{InboxStore, PartlyApplied, is_caused_by};
 /// message, only after [`once`](Self::once) has returned `Ok`.
 ///
 /// ```no_run
-/// # use aftercommit_inbox::{InboxStore, RetentionStore};
+/// # use aftercommit_inbox::InboxStore;
 /// # struct PgConnection;
 /// # async fn insert_payment(db: &mut PgConnection, cents: i64) -> std::io::Result<()> { Ok(()) }
-/// # async fn example(inbox: impl InboxStore<Connection = PgConnection> + RetentionStore) -> Result<(), aftercommit_core::BoxError> {
+/// # async fn example(inbox: impl InboxStore<Connection = PgConnection>) -> Result<(), aftercommit_core::BoxError> {
 /// use aftercommit_inbox::{Deduplicator, Retention};
 ///
 /// let webhooks = Deduplicator::builder(inbox, "payment-webhooks").retention(Retention::days(30)).start().await?;

@@ -12,11 +12,9 @@ pub(crate) mod rebuild;
 mod record;
 mod replacement;
 pub(crate) mod start;
-mod store;
 
 pub(crate) use announce::has_inbox;
 pub use announce::{Queues, announce};
 pub use broker_move::BrokerMove;
 pub use declare::declare;
 pub use record::{Deployment, Stage};
-pub use store::DeploymentStore;

@@ -36,4 +36,4 @@ pub(crate) use storage::Storage;
 pub use store::{
     DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
 };
-pub use trigger::{AutoReplayStore, MissingRoute, PendingReplay, Stamp, Trigger, Unfinished};
+pub use trigger::{MissingRoute, PendingReplay, Stamp, Trigger, Unfinished};

@@ -8,7 +8,7 @@
 //! modes. Start at [`LeaseRouter`] and [`Consumer::leased`](crate::Consumer::leased). With
 //! [`Consumer::verified`](crate::Consumer::verified), the program that the handler calls writes the record instead.
 
-mod completion;
+pub(crate) mod completion;
 pub(crate) mod group;
 mod handler;
 pub(crate) mod heartbeat;
@@ -16,7 +16,7 @@ pub(crate) mod offload;
 mod router;
 pub(crate) mod stalled;
 mod store;
-pub(crate) mod verifying;
+mod verifying;
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub use router::{LeaseRouter, RouteOutput};
 pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
-pub use verifying::{NoResponse, RECORD_WAIT, Throttled, VerifyingStore};
+pub use verifying::{NoResponse, RECORD_WAIT, Throttled};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]

@@ -3,6 +3,7 @@
 //! Nothing here is generic over the store, so these tasks are compiled once with this crate and not again in each application.
 
 mod blocked;
+mod error_log;
 mod heartbeat;
 mod lag;
 mod pause;
@@ -28,7 +29,7 @@ use crate::failures::{Poller, Storage, review};
 use crate::health::SubscriptionHealth;
 use crate::lane::context::Context;
 use crate::metrics::Metrics;
-use crate::retention::{Intake, ProgressStore, Retention, RetentionStore};
+use crate::retention::{Intake, Retention, RetentionStore};
 use crate::settings::Settings;
 
 /// The interval between checks of the source or the topology while it has a problem.
@@ -57,13 +58,11 @@ pub(crate) struct Maintenance {
     pub(crate) advisor: Option<Advisor>,
     /// `None` if the subscription reports no progress.
     pub(crate) intake: Option<Arc<Intake>>,
-    pub(crate) control: Option<Arc<dyn ConsumerControl>>,
-    pub(crate) has_control_tables: bool,
-    /// For losses and deployments, which are recorded without operator control too.
-    pub(crate) records: Option<Arc<dyn ConsumerControl>>,
+    pub(crate) store: Arc<dyn RetentionStore>,
+    pub(crate) control: Arc<dyn ConsumerControl>,
+    /// `None` with failures at the broker.
     pub(crate) failures: Option<Storage>,
-    pub(crate) progress: Option<Arc<dyn ProgressStore>>,
-    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+    pub(crate) retention: Option<Retention>,
 }
 
 impl Maintenance {
@@ -83,14 +82,9 @@ impl Maintenance {
     }
 
     async fn serve_operators(self: Arc<Self>) {
-        let Some(store) = self.control.as_deref() else { return };
-        let mut has_tables = self.has_control_tables;
-        while !has_tables && self.tick(heartbeat::INTERVAL).await {
-            has_tables = store.check().await.is_ok();
-        }
-        if has_tables {
+        if self.settings.operator_control {
             // Separately, because a heartbeat may wait for SQLite's write lock.
-            tokio::join!(self.follow_pause(store), self.send_heartbeats(store));
+            tokio::join!(self.follow_pause(), self.send_heartbeats());
         }
     }
 
@@ -103,8 +97,8 @@ impl Maintenance {
 /// Returns the tasks, which end after the `lanes`.
 pub(crate) fn spawn_for_run(
     context: &Arc<Context>,
-    poller: Option<Poller>,
-    control: Option<Arc<dyn ConsumerControl>>,
+    poller: Poller,
+    control: Arc<dyn ConsumerControl>,
     lanes: &TaskTracker,
     failure: &LaneFailure,
 ) -> TaskTracker {
@@ -115,9 +109,7 @@ pub(crate) fn spawn_for_run(
     if let Some(rebuild) = context.rebuild.clone() {
         spawn_tracked(&tasks, failure.watch(rebuild.run(context.stop.clone())));
     }
-    if let Some(poller) = poller {
-        spawn_tracked(&tasks, failure.watch(poller.run(lanes.clone())));
-    }
+    spawn_tracked(&tasks, failure.watch(poller.run(lanes.clone())));
     tasks.close();
     tasks
 }

@@ -4,8 +4,8 @@
 //! through which its source is known to be consumed, and a record's age is measured from the earliest such time of its consumer.
 //!
 //! ```no_run
-//! # use aftercommit_inbox::{Consumer, InboxStore, Retention, RetentionStore};
-//! # fn example<S: InboxStore + RetentionStore>(consumer: Consumer<S>) -> Consumer<S> {
+//! # use aftercommit_inbox::{Consumer, InboxStore, Retention};
+//! # fn example<S: InboxStore>(consumer: Consumer<S>) -> Consumer<S> {
 //! consumer.retention(Retention::days(7))
 //! # }
 //! ```
@@ -22,10 +22,10 @@ use std::time::Duration;
 use aftercommit_core::{Broker, BrokerError, ConfigError, ConsumerName, Subscription};
 
 pub(crate) use intake::Intake;
-pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
+pub use progress::{ProgressReport, Recorded, SourceProgress};
 pub use prune::Pruned;
 pub(crate) use pruner::Pruner;
-pub use store::{Prune, Report, RetentionStore};
+pub use store::{Prune, RetentionStore};
 pub(crate) use watermark::Watermark;
 
 /// The longest age that is subtracted from a timestamp: 100 years.

@@ -15,12 +15,11 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 
-use self::erased::AnySession;
 pub use self::into_inbox::IntoInbox;
 use crate::control::ConsumerControl;
 pub use crate::failures::record::Failures;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
-use crate::retention::ProgressStore;
+use crate::retention::RetentionStore;
 
 /// Returns the id of the message that a session handles next, if one is waiting. See [`Session::commit_and_claim`].
 pub type NextClaim<'a> = dyn FnMut() -> Option<MessageId> + Send + 'a;
@@ -101,7 +100,7 @@ pub struct SharedState {
 /// # Cancel safety
 /// All methods are cancel safe: they change nothing, and a connection that was acquired is returned or closed.
 #[async_trait]
-pub trait InboxStore: Send + Sync + 'static {
+pub trait InboxStore: RetentionStore {
     /// The driver's connection type, which handlers receive inside the transaction.
     type Connection: Send;
     /// A connection together with its transaction state.
@@ -116,24 +115,20 @@ pub trait InboxStore: Send + Sync + 'static {
     /// a database with a single writer.
     fn max_sessions(&self) -> usize;
 
-    /// Consumers that get the same state share [`max_sessions`](Self::max_sessions) and reuse each other's sessions. Default: a new one.
-    fn shared_state(&self) -> SharedState {
-        SharedState::default()
-    }
+    /// Consumers that get the same state share [`max_sessions`](Self::max_sessions) and reuse each other's sessions.
+    fn shared_state(&self) -> SharedState;
 
-    /// Creates or upgrades the store's tables, as a `Service` does at startup. Default: does nothing.
+    /// Creates or upgrades the store's tables, as a `Service` does at startup.
     ///
     /// # Errors
     /// [`StoreError`] if the database is unavailable or refuses the change.
-    async fn apply_migrations(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
+    async fn apply_migrations(&self) -> Result<(), StoreError>;
 
-    /// Checks the schema and the database's settings before anything is consumed.
+    /// Checks the database's settings, the schema, and the privileges of a [worker](crate::admin::Role::Worker).
     ///
     /// # Errors
-    /// [`Fault::Unsafe`] if a COMMIT could be lost, or [`Fault::Schema`] if the tables are missing or of another
-    /// version, each naming the fix. [`Fault::Unavailable`] if the database cannot be reached.
+    /// [`Fault::Unsafe`] if a COMMIT could be lost, or [`Fault::Schema`] if a table or a privilege is missing, or the tables have
+    /// another version, each naming the fix. [`Fault::Unavailable`] if the database cannot be reached.
     async fn check(&self) -> Result<(), StoreError>;
 
     /// Acquires a connection, waiting up to the pool's timeout.
@@ -148,46 +143,29 @@ pub trait InboxStore: Send + Sync + 'static {
     /// failure.
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault>;
 
-    /// Wakes the relays of this database's outbox after a commit with events. It must not block. Default: does nothing.
-    fn wake_relays(&self) {}
+    /// Wakes the relays of this database's outbox after a commit with events. It must not block.
+    fn wake_relays(&self);
 
-    /// Returns the store of [failures in the database](crate::failures). Default: `None`, and such a consumer refuses to start.
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        None
-    }
+    /// Returns the store of [failures in the database](crate::failures).
+    fn failure_store(&self) -> Arc<dyn FailureStore>;
 
-    /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures). Default: `None`.
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
-        None
-    }
+    /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures).
+    fn failure_admin(&self) -> Arc<dyn FailureAdmin>;
 
-    /// Returns the store of [pauses and instances](crate::control). Default: `None`, and only the application can pause.
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
-        None
-    }
+    /// Returns the store of [pauses, instances](crate::control) and the other records for operators.
+    fn consumer_control(&self) -> Arc<dyn ConsumerControl>;
 
-    /// Returns the store of how far each source is consumed. Default: `None`, and [retention](crate::retention) prunes nothing.
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        None
-    }
-
-    /// Whether the inbox is known to have no record of this consumer. Default: `false`.
+    /// Whether the inbox has no record of this consumer.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        let _ = consumer;
-        Ok(false)
-    }
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError>;
 
-    /// When the newest record that [retention](crate::retention) has deleted was written. Default: none was deleted.
+    /// When the newest record that [retention](crate::retention) has deleted was written.
     ///
     /// # Errors
-    /// [`StoreError`] if the query fails.
-    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        let _ = consumer;
-        Ok(None)
-    }
+    /// [`StoreError`] if the query fails, or row-level security may hide its result.
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError>;
 }
 
 /// One connection, used by one lane at a time.
@@ -198,7 +176,7 @@ pub trait InboxStore: Send + Sync + 'static {
 /// [`release`](Self::release) or [`rollback_to`](Self::rollback_to) → [`prove`](Self::prove) →
 /// [`commit`](Self::commit); or [`rollback`](Self::rollback) at any point after `begin`.
 /// The consumer uses the combined calls [`begin_and_claim`](Self::begin_and_claim) and
-/// [`prove_and_commit`](Self::prove_and_commit). A session that wraps another should forward the provided methods too.
+/// [`prove_and_commit`](Self::prove_and_commit).
 /// The counter methods are called only outside a transaction, and each commits by itself.
 ///
 /// # Cancel safety
@@ -241,25 +219,18 @@ pub trait Session: Send {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        self.begin().await?;
-        self.claim(consumer, ids).await
-    }
+    ) -> Result<Vec<bool>, StoreError>;
 
     /// Names the message whose handler runs next, unless one call handles several. A store that cannot refuse a handler's COMMIT
     /// then knows which messages it has affected.
-    fn before_handler(&mut self, id: &MessageId) {
-        let _ = id;
-    }
+    fn before_handler(&mut self, id: &MessageId);
 
     /// Called between two handlers of a batch. If the first ended the transaction, the second's writes would commit
     /// without a claim. A store that cannot refuse such writes checks the transaction here.
     ///
     /// # Errors
     /// [`Fault::Aborted`] if the transaction has ended or failed.
-    async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        Ok(())
-    }
+    async fn between_handlers(&mut self) -> Result<(), StoreError>;
 
     /// Returns the connection for the handler, inside the transaction. A nested `begin` creates a savepoint.
     fn connection(&mut self) -> &mut Self::Connection;
@@ -267,28 +238,21 @@ pub trait Session: Send {
     /// Creates a savepoint around one handler call. The consumer uses no savepoints; a dry run and the store conformance suite do.
     ///
     /// # Errors
-    /// [`StoreError`] if the statement fails. Default: [`Fault::Refused`], as for [`release`](Self::release) and
-    /// [`rollback_to`](Self::rollback_to).
-    async fn savepoint(&mut self) -> Result<(), StoreError> {
-        Err(no_savepoints())
-    }
+    /// [`StoreError`] if the statement fails.
+    async fn savepoint(&mut self) -> Result<(), StoreError>;
 
     /// Releases the savepoint, keeping its changes.
     ///
     /// # Errors
     /// [`Fault::Aborted`] if the handler ignored an SQL error, so that the savepoint cannot be released.
     /// [`rollback_to`](Self::rollback_to) may still be called.
-    async fn release(&mut self) -> Result<(), StoreError> {
-        Err(no_savepoints())
-    }
+    async fn release(&mut self) -> Result<(), StoreError>;
 
     /// Rolls back to the savepoint. The transaction continues.
     ///
     /// # Errors
     /// [`StoreError`]: the whole transaction is lost.
-    async fn rollback_to(&mut self) -> Result<(), StoreError> {
-        Err(no_savepoints())
-    }
+    async fn rollback_to(&mut self) -> Result<(), StoreError>;
 
     /// Deletes this transaction's claims of unhandled messages, which a commit would turn into duplicates.
     ///
@@ -320,10 +284,7 @@ pub trait Session: Send {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        self.prove(consumer, ids).await?;
-        self.commit().await
-    }
+    ) -> Result<(), StoreError>;
 
     /// [`prove_and_commit`](Self::prove_and_commit) that may also begin the next transaction and claim one id, in the same round trip.
     ///
@@ -337,10 +298,7 @@ pub trait Session: Send {
         consumer: &ConsumerName,
         ids: &[&MessageId],
         next: &mut NextClaim<'_>,
-    ) -> Result<bool, StoreError> {
-        let _ = next;
-        self.prove_and_commit(consumer, ids).await.map(|()| false)
-    }
+    ) -> Result<bool, StoreError>;
 
     /// Rolls the transaction back.
     ///
@@ -349,10 +307,8 @@ pub trait Session: Send {
     async fn rollback(&mut self) -> Result<(), StoreError>;
 
     /// Whether the last [`rollback`](Self::rollback) found that the database had already rolled back because of a conflict. The
-    /// handler's failure is then only a consequence, and spends no attempt. Default: `false`.
-    fn had_conflict(&self) -> bool {
-        false
-    }
+    /// handler's failure is then only a consequence, and spends no attempt.
+    fn had_conflict(&self) -> bool;
 
     /// Returns, for each of `ids` (sorted, distinct), whether the inbox has its record. It is called outside a transaction.
     ///
@@ -362,21 +318,13 @@ pub trait Session: Send {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        self.begin().await?;
-        let claimed = self.claim(consumer, ids).await?;
-        self.rollback().await?;
-        Ok(claimed.into_iter().map(|is_new| !is_new).collect())
-    }
+    ) -> Result<Vec<bool>, StoreError>;
 
-    /// Reads a message's counters outside a transaction, without waiting for a row lock. Default: none are recorded.
+    /// Reads a message's counters outside a transaction, without waiting for a row lock.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
-        let _ = (consumer, id);
-        Ok(Counters::default())
-    }
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError>;
 
     /// Records one failure of a message, and returns its failures so far.
     ///
@@ -405,18 +353,13 @@ pub trait Session: Send {
     /// Records a first start for each of `ids` (sorted, distinct) that has none, in one commit. Returns `true` for those
     /// and leaves the others unchanged.
     ///
-    /// The default records nothing, so the consumer handles every redelivered message in isolation.
-    ///
     /// # Errors
     /// [`StoreError`]: the starts may or may not have been recorded.
     async fn record_first_starts(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        let _ = consumer;
-        Ok(vec![false; ids.len()])
-    }
+    ) -> Result<Vec<bool>, StoreError>;
 
     /// [`forget_starts`](Self::forget_starts) for several messages.
     ///
@@ -426,12 +369,7 @@ pub trait Session: Send {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        for id in ids {
-            self.forget_starts(consumer, id).await?;
-        }
-        Ok(())
-    }
+    ) -> Result<(), StoreError>;
 
     /// Resets a message's failures and starts, when it is dead-lettered or replayed.
     ///
@@ -447,47 +385,21 @@ pub trait Session: Send {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        for id in ids {
-            self.forget_attempts(consumer, id).await?;
-        }
-        Ok(())
-    }
+    ) -> Result<(), StoreError>;
 
-    /// Resets the counters of a message that was dead-lettered, and keeps its last error for operators. Default:
-    /// [`forget_attempts`](Self::forget_attempts).
+    /// Resets the counters of a message that was dead-lettered, and keeps its last error for operators.
     ///
     /// # Errors
     /// [`StoreError`]: the counters may or may not have been reset.
-    async fn record_dead_letter(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-    ) -> Result<(), StoreError> {
-        self.forget_attempts(consumer, id).await
-    }
+    async fn record_dead_letter(&mut self, consumer: &ConsumerName, id: &MessageId)
+    -> Result<(), StoreError>;
 
-    /// Returns the session's calls for stored failures, if its store has a [`failure_store`](InboxStore::failure_store).
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        None
-    }
+    /// Returns the session's calls for [stored failures](crate::failures).
+    fn failures(&mut self) -> &mut dyn FailureSession;
 
-    /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it. Default: never.
-    fn expires_at(&self) -> Option<Instant> {
-        None
-    }
+    /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it.
+    fn expires_at(&self) -> Option<Instant>;
 
     /// Closes the connection instead of returning it to the pool. The server rolls back any open transaction.
     fn discard(self);
-}
-
-fn no_savepoints() -> StoreError {
-    let what =
-        "the session has no savepoints; implement or forward Session::savepoint, release and rollback_to";
-    StoreError::new(Fault::Refused, what)
-}
-
-pub(crate) fn failures_of(session: &mut dyn AnySession) -> Result<&mut dyn FailureSession, StoreError> {
-    let what = "the session cannot store failures; implement or forward Session::failures";
-    session.failures().ok_or_else(|| StoreError::new(Fault::Schema, what))
 }

@@ -68,15 +68,15 @@ pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<
     })
 }
 
-/// Finds a mirror's records, and fails if they cannot be used.
+/// Finds a mirror's records.
 pub(crate) async fn scope<S: MirrorStore>(
     store: &S,
     subscription: &Subscription,
 ) -> Result<Scope, CommandError> {
-    const FAILED: &str = "cannot use the table inbox_mirror";
-    const ADVICE: &str =
-        "run `aftercommit migrate`, and grant SELECT, INSERT, UPDATE and DELETE on that table";
-    let table = store.records_table().await.map_err(CommandError::context_or(FAILED, ADVICE))?;
+    let table = store
+        .records_table()
+        .await
+        .map_err(CommandError::context("failed to find the table inbox_mirror"))?;
     Ok(Scope { table, consumer: subscription.consumer.clone(), source: subscription.source.clone() })
 }
 

@@ -177,7 +177,7 @@ impl Database {
         self.0.dry_run(mirror, decoder, samples, steps).await
     }
 
-    /// `None` before the mirror's first start, or for a role that may not use its records.
+    /// `None` while the database is unavailable.
     pub(crate) async fn scope(&self, subscription: &Subscription) -> Option<Scope> {
         self.0.scope(subscription).await
     }

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit::core::facts::Loss;
-use aftercommit::core::{BoxError, Broker, Signal, StoreError, inert, unless_inaccessible};
+use aftercommit::core::{BoxError, Broker, Signal, StoreError, inert};
 use aftercommit::inbox::Session as _;
-use aftercommit::inbox::control::ConsumerControl;
 use aftercommit::{Health, Subscription};
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
@@ -172,12 +171,7 @@ impl<S: MirrorStore> Maintenance<S> {
 
     async fn report_gap(&self, gap: &str) -> Result<(), StoreError> {
         let control = self.store.consumer_control();
-        if let Some(facts) = control.as_deref().and_then(ConsumerControl::facts) {
-            let recorded =
-                facts.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await;
-            // Startup has warned if this role cannot record the status.
-            unless_inaccessible(recorded)?;
-        }
+        control.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await?;
         let table = &self.mirror.table;
         command::warn(format!(
             "warning: {table} may differ from its original: {gap}; run `aftercommit mirror verify`"

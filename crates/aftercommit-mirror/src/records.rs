@@ -28,7 +28,7 @@ pub(crate) type Record = (String, String);
 
 #[async_trait]
 pub(crate) trait Records: InboxStore {
-    /// The name of `inbox_mirror`, with the store's schema and prefix. Fails if the table or a privilege on it is missing.
+    /// The name of `inbox_mirror`, with the store's schema and prefix.
     async fn records_table(&self) -> Result<String, aftercommit::core::StoreError>;
 
     /// Locks the records until the transaction ends, and returns their latest values. A missing one is created empty.

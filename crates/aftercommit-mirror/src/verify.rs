@@ -31,7 +31,7 @@ const ORIGINAL: usize = 0;
 const COPY: usize = 1;
 
 const STATUS_ADVICE: &str =
-    "fix the cause named above; the role needs SELECT, INSERT, UPDATE and DELETE on inbox_losses";
+    "fix the cause named above; to update the status, the role needs a worker's or an operator's privileges";
 
 #[derive(Clone)]
 struct Side {
@@ -94,18 +94,15 @@ async fn run(
     superseded.retain(|it| is_own(it) && is_superseded(&it.loss));
     let difference = (!outcome.is_equal()).then(|| Loss::difference(&outcome.summary()));
     superseded.retain(|it| Some(&it.loss) != difference.as_ref());
-    if let Some(facts) = admin.control().facts() {
-        let recorded = async {
-            if let Some(difference) = difference {
-                facts.record_losses(&subscription.consumer, &subscription.source, &[difference]).await?;
-            }
-            facts.delete_losses(&superseded).await
-        };
-        outcome.status_error = recorded
-            .await
-            .map_err(CommandError::context_or("failed to update the status", STATUS_ADVICE))
-            .err();
-    }
+    let control = admin.control();
+    let recorded = async {
+        if let Some(difference) = difference {
+            control.record_losses(&subscription.consumer, &subscription.source, &[difference]).await?;
+        }
+        control.delete_losses(&superseded).await
+    };
+    outcome.status_error =
+        recorded.await.map_err(CommandError::context_or("failed to update the status", STATUS_ADVICE)).err();
     if !outcome.is_equal() {
         outcome.causes = causes(admin, &outcome.source, subscription.consumer.as_str()).await;
     }

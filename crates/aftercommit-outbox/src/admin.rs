@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Destination, Fault, Message, StoreError};
+use aftercommit_core::{Destination, Message, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -25,57 +25,34 @@ pub trait OutboxAdmin: Send + Sync {
     async fn list(&self, filter: &OutboxFilter, limit: usize) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Like [`list`](Self::list), with the newest events of each status first: failed ones by position, and pending ones by due
-    /// time. It omits the events from position `before` on, which continues a list of failed ones. The default reads all matches.
+    /// time. It omits the events from position `before` on, which continues a list of failed ones.
     async fn list_newest(
         &self,
         filter: &OutboxFilter,
         before: Option<i64>,
         limit: usize,
-    ) -> Result<Vec<OutboxEntry>, StoreError> {
-        let mut entries = self.list(filter, usize::MAX).await?;
-        if filter.status != Some(Status::Published) {
-            entries.reverse();
-        }
-        Ok(entries.into_iter().filter(|it| before.is_none_or(|end| it.position < end)).take(limit).collect())
-    }
+    ) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Lists up to `limit` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
-    /// [`next_attempt_at`](OutboxEntry::next_attempt_at). The other methods see them only once they are due. Default: none.
+    /// [`next_attempt_at`](OutboxEntry::next_attempt_at). The other methods see them only once they are due.
     async fn list_scheduled(
         &self,
         filter: &OutboxFilter,
         limit: usize,
-    ) -> Result<Vec<OutboxEntry>, StoreError> {
-        let _ = (filter, limit);
-        Ok(Vec::new())
-    }
+    ) -> Result<Vec<OutboxEntry>, StoreError>;
 
-    /// Returns the message of a scheduled event, or `None` if no event with this id is scheduled. Default: `None`.
-    async fn show_scheduled(&self, _id: &str) -> Result<Option<Message>, StoreError> {
-        Ok(None)
-    }
+    /// Returns the message of a scheduled event, or `None` if no event with this id is scheduled.
+    async fn show_scheduled(&self, id: &str) -> Result<Option<Message>, StoreError>;
 
-    /// Makes the event with this id due now, if it is scheduled. The default refuses.
-    async fn make_scheduled_due(&self, _id: &str) -> Result<(), StoreError> {
-        Err(StoreError::new(
-            Fault::Refused,
-            "this store cannot reschedule events; implement make_scheduled_due",
-        ))
-    }
+    /// Makes the event with this id due now, if it is scheduled.
+    async fn make_scheduled_due(&self, id: &str) -> Result<(), StoreError>;
 
     /// Deletes scheduled events, so that they are never published, and returns them in insertion order. An event that a relay has
-    /// moved to the outbox is neither deleted nor returned. The default refuses.
-    async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-        let _ = batch;
-        let what = "this store cannot cancel scheduled events for an operator; implement cancel_scheduled";
-        Err(StoreError::new(Fault::Refused, what))
-    }
+    /// moved to the outbox is neither deleted nor returned.
+    async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError>;
 
-    /// Counts scheduled events by destination. They are pending. Default: none.
-    async fn scheduled_stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
-        let _ = filter;
-        Ok(Vec::new())
-    }
+    /// Counts scheduled events by destination. They are pending.
+    async fn scheduled_stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError>;
 
     /// Returns an event of any status with its message, or `None` if the id is unknown.
     async fn show(&self, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError>;
@@ -88,12 +65,8 @@ pub trait OutboxAdmin: Send + Sync {
     /// the deleted events in insertion order.
     async fn discard(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError>;
 
-    /// Like [`discard`](Self::discard), but deletes the pending events that match instead of the failed ones. The default refuses.
-    async fn discard_pending(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-        let _ = batch;
-        let what = "this store cannot discard pending events by a filter; discard them by id";
-        Err(StoreError::new(Fault::Refused, what))
-    }
+    /// Like [`discard`](Self::discard), but deletes the pending events that match instead of the failed ones.
+    async fn discard_pending(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Counts events by destination and status.
     async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError>;

@@ -18,8 +18,6 @@ pub mod name {
     pub const UNROUTABLE: &str = "aftercommit_outbox_unroutable_total";
     /// Counter of published events that became pending again, because a required consumer may have missed them.
     pub const REPUBLISHED: &str = "aftercommit_outbox_republished_total";
-    /// Gauge that is 1 while scheduled events cannot be counted or published, and otherwise 0.
-    pub const SCHEDULED_INACCESSIBLE: &str = "aftercommit_outbox_scheduled_inaccessible";
     /// Counter of database errors by `fault`.
     pub const FAULTS: &str = "aftercommit_outbox_database_faults_total";
     /// Gauge of events that are still to be published.
@@ -41,7 +39,6 @@ pub(crate) struct Metrics {
     pruned: Counter,
     unroutable: Counter,
     republished: Counter,
-    scheduled_inaccessible: Gauge,
     pending: Gauge,
     failed_now: Gauge,
     oldest: Gauge,
@@ -63,7 +60,6 @@ impl Metrics {
             pruned: counter!(name::PRUNED, &labels),
             unroutable: counter!(name::UNROUTABLE, &labels),
             republished: counter!(name::REPUBLISHED, &labels),
-            scheduled_inaccessible: gauge!(name::SCHEDULED_INACCESSIBLE, &labels),
             pending: gauge!(name::PENDING, &labels),
             failed_now: gauge!(name::FAILED, &labels),
             oldest: gauge!(name::OLDEST, &labels),
@@ -97,10 +93,6 @@ impl Metrics {
 
     pub(crate) fn republished(&self, events: usize) {
         self.republished.increment(events as u64);
-    }
-
-    pub(crate) fn scheduled_inaccessible(&self, is_inaccessible: bool) {
-        self.scheduled_inaccessible.set(u8::from(is_inaccessible));
     }
 
     pub(crate) fn fault(&self, fault: Fault) {

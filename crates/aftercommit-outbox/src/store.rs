@@ -2,18 +2,19 @@
 
 pub(crate) mod erased;
 
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::envelope::header;
 use aftercommit_core::facts::RelayHeartbeat;
-use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError};
+use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError, Subscription};
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 use crate::event::Event;
 use crate::order::Orders;
 use crate::relay::running::WakeHandle;
-use crate::routes::RouteStore;
+use crate::routes::RouteRecord;
 
 /// Stores events from the producer's transaction until a broker has confirmed them.
 ///
@@ -37,7 +38,8 @@ use crate::routes::RouteStore;
 /// from a failed `claim` are free again after the lease, and a failed `renew` never shortens the lease.
 ///
 /// # Cancel safety
-/// Every method that takes no connection is atomic if cancelled.
+/// Every method that takes no connection is atomic if cancelled, except that `revoke_claims` and `republish` may have had part of their
+/// effect. Repeating those is safe.
 #[async_trait]
 pub trait OutboxStore: Send + Sync + 'static {
     /// The driver's connection type, as the producer uses it.
@@ -46,10 +48,10 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// The database's name, as used in logs and the `database` metric label.
     fn product(&self) -> &'static str;
 
-    /// Checks the schema and database settings before anything is claimed. Read-only.
+    /// Checks the database's settings, the schema and a worker's privileges before anything is claimed. Read-only.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if the tables are missing or have another version, and
+    /// [`Fault::Schema`] if a table or a privilege is missing or the tables have another version, and
     /// [`Fault::Unsafe`] if a commit could be lost; both name the fix.
     /// [`Fault::Unavailable`] if the database is unreachable.
     async fn check(&self) -> Result<(), StoreError>;
@@ -68,7 +70,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Like [`append`](Self::append), for events that are published no earlier than `not_before`, by the database's clock.
     ///
     /// Until then they are not part of the [backlog](Self::backlog) and block nothing. They then follow the events that their
-    /// aggregate has at that time. The default refuses, so a store that cannot schedule never publishes early.
+    /// aggregate has at that time.
     ///
     /// ```
     /// # use std::time::{Duration, SystemTime};
@@ -83,7 +85,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// ```
     ///
     /// # Errors
-    /// As [`append`](Self::append), and [`Fault::Refused`] for an event with a sequence or if the store cannot schedule.
+    /// As [`append`](Self::append), and [`Fault::Refused`] for an event with a sequence .
     ///
     /// # Cancel safety
     /// As [`append`](Self::append).
@@ -92,10 +94,7 @@ pub trait OutboxStore: Send + Sync + 'static {
         db: &mut Self::Connection,
         events: &[Event],
         not_before: SystemTime,
-    ) -> Result<(), StoreError> {
-        let _ = (db, events, not_before);
-        Err(cannot_schedule(self.product()))
-    }
+    ) -> Result<(), StoreError>;
 
     /// [Schedules](Self::schedule) events for `delay` from now, by this process's clock.
     ///
@@ -118,26 +117,20 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Deletes a [scheduled](Self::schedule) event in the connection's transaction, unless a relay has taken it.
     ///
     /// # Errors
-    /// [`Fault::Refused`] if the store cannot schedule. After any error, roll the transaction back.
+    /// [`StoreError`]: roll the transaction back.
     ///
     /// # Cancel safety
     /// As [`append`](Self::append).
-    async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError> {
-        let _ = (db, id);
-        Err(cannot_schedule(self.product()))
-    }
+    async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError>;
 
     /// Tells the relays that a transaction with events has committed, so that they publish before their next poll. Call it after
     /// your own commit; a consumer calls it for its handlers.
     ///
-    /// It is only a hint, and returns at once. The default does nothing. A store that wraps another should forward this call.
-    fn wake_relays(&self) {}
+    /// It is only a hint, and returns at once.
+    fn wake_relays(&self);
 
-    /// Passes each [`wake_relays`](Self::wake_relays) on to a relay, until the future is dropped. The default returns at once. A store
-    /// that wraps another should forward this call.
-    async fn forward_wake_ups(&self, relay: WakeHandle) {
-        let _ = relay;
-    }
+    /// Passes each [`wake_relays`](Self::wake_relays) on to a relay, until the future is dropped.
+    async fn forward_wake_ups(&self, relay: WakeHandle);
 
     /// Leases the due events that match `wanted`, preferring those that have been due longest, and returns them in insertion
     /// order. It returns less than the limits allow only if it found nothing else to claim.
@@ -165,39 +158,61 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// concurrently.
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError>;
 
-    /// Measures the unpublished events.
+    /// Measures the unpublished events, with the scheduled ones that are due.
     async fn backlog(&self) -> Result<Backlog, StoreError>;
 
-    /// Fails if there may be [scheduled](Self::schedule) events that claims and the [backlog](Self::backlog) omit, for example for
-    /// lack of a privilege. The default succeeds.
-    async fn check_scheduled(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
+    /// Records a relay's heartbeat for operators.
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError>;
 
-    /// Records a relay's heartbeat for operators. A missing table or privilege is a [`Fault::Schema`]. The default records nothing. A
-    /// store that wraps another should forward this call.
-    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-        let _ = heartbeat;
-        Ok(())
-    }
+    /// Returns the last heartbeat of each running relay, with which a relay compares its own broker.
+    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError>;
 
-    /// Returns the last heartbeat of each running relay, with which a relay compares its own broker. Default: none. A store that wraps
-    /// another should forward this call.
-    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
-        Ok(Vec::new())
-    }
+    /// Returns the latest heartbeat of any relay, running or not, which shows the broker that this outbox has used.
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError>;
 
-    /// Returns the latest heartbeat of any relay, running or not, which shows the broker that this outbox has used. Default: none. A store
-    /// that wraps another should forward this call.
-    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
-        Ok(None)
-    }
+    /// Returns the database's time.
+    async fn now(&self) -> Result<OffsetDateTime, StoreError>;
 
-    /// Returns the store for the routes of [required consumers](crate::Relay::require_route). With `None`, the default, a relay
-    /// pauses while a route is missing but republishes nothing. A store that wraps another should forward this call.
-    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
-        None
-    }
+    /// Returns the record of a [required consumer](crate::Relay::require_route)'s route, or `None` if no check was recorded. A route is
+    /// identified by its subscription's consumer and source.
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError>;
+
+    /// Durably records that a check found the route missing, and increments the record's version. Lowers its
+    /// [`verified_at`](RouteRecord::verified_at) to `since`, which defaults to the current time.
+    async fn record_missing(
+        &self,
+        route: &Subscription,
+        since: Option<OffsetDateTime>,
+    ) -> Result<(), StoreError>;
+
+    /// Records that the route existed at `time` and that no event remains to be republished. Has no effect unless the record still
+    /// has this version, or is still absent for `None`.
+    async fn record_verified(
+        &self,
+        route: &Subscription,
+        time: OffsetDateTime,
+        version: Option<i64>,
+    ) -> Result<(), StoreError>;
+
+    /// Gives the current claims `grace` to end, and then invalidates the tokens of those that have not. Their events keep their
+    /// lease, and are resent when it expires.
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError>;
+
+    /// Makes up to `limit` events that were published within these times pending, oldest first and in their former place among the
+    /// due events. Returns how many it found; less than `limit` means that none remains.
+    async fn republish(
+        &self,
+        published: RangeInclusive<OffsetDateTime>,
+        limit: usize,
+    ) -> Result<usize, StoreError>;
+
+    /// Like [`prune`](Self::prune), but deletes only events that were published before `time`.
+    async fn prune_before(
+        &self,
+        time: OffsetDateTime,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError>;
 }
 
 /// An inbox store whose database also has an outbox.
@@ -207,13 +222,6 @@ pub trait HasOutbox {
 
     /// Returns the outbox, on the same connections.
     fn outbox(&self) -> Self::Outbox;
-}
-
-fn cannot_schedule(product: &str) -> StoreError {
-    let what = format!(
-        "the {product} store cannot schedule events; implement or forward OutboxStore::schedule and cancel"
-    );
-    StoreError::new(Fault::Refused, what)
 }
 
 /// The result of [`OutboxStore::cancel`].
@@ -469,4 +477,23 @@ impl Backlog {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outgoing_message_carries_the_id_sequence_and_key() {
+        let mut message = Message::new("{}").with_id("forged");
+        message.aggregate_id = Some("order-1".into());
+        let mut claimed = Claimed::new("1", Destination::new("orders"), message);
+        claimed.sequence = Some(7);
+        let sent = claimed.outgoing().message;
+        assert_eq!(sent.id.as_deref(), Some(&b"1"[..]));
+        assert_eq!(
+            sent.headers.get(header::SEQUENCE).and_then(aftercommit_core::HeaderValue::as_i64),
+            Some(7)
+        );
+        assert_eq!(sent.key.as_deref(), Some(&b"order-1"[..]));
+        claimed.message.key = Some("customer-1".into());
+        assert_eq!(claimed.outgoing().message.key.as_deref(), Some(&b"customer-1"[..]));
+    }
+}

@@ -1,18 +1,23 @@
-//! Pauses in `inbox_pauses`, heartbeats in `inbox_instances`, counts in `inbox_activity`, and `inbox_successes`.
+//! `ConsumerControl` for every database.
+//!
+//! This file has the SQL of pauses in `inbox_pauses`, heartbeats in `inbox_instances`, counts in `inbox_activity`, and `inbox_successes`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{BoxFuture, ConsumerName, FailureStorage, StoreError};
-use aftercommit_inbox::control::facts::FactStore;
+use aftercommit_core::facts::Loss;
+use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
+use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
+use aftercommit_inbox::control::facts::{Backlogs, RecordedLoss, Reports};
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
-use aftercommit_inbox::deployment::DeploymentStore;
+use aftercommit_inbox::deployment::Deployment;
 use async_trait::async_trait;
 
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, UPSERT, Value, list, or_null};
+use crate::executor::{Database, Dialect, Durability, Row, Value, list, or_null};
 use crate::facts::conditions;
-use crate::sharing::{lock, queries};
+use crate::sharing::queries;
+use crate::{audit, deployments, facts};
 
 /// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
@@ -98,19 +103,6 @@ impl ControlTables {
 
 #[async_trait]
 impl ConsumerControl for ControlTables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.require("{pauses}", &["SELECT"]).await?;
-        self.0.require("{instances}", READ_WRITE).await
-    }
-
-    fn facts(&self) -> Option<&dyn FactStore> {
-        Some(self)
-    }
-
-    fn deployments(&self) -> Option<&dyn DeploymentStore> {
-        Some(self)
-    }
-
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {
         const CALL: &str = "pausing a consumer";
         let sql = format!(
@@ -143,7 +135,6 @@ impl ConsumerControl for ControlTables {
     async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError> {
         let sql = self.select_instances(consumer);
         let rows = self.0.select("listing instances", &sql, &[]).await?;
-        self.0.confirm_empty("{instances}", rows.is_empty()).await?;
         Ok(rows.iter().map(decode_instance).collect())
     }
 
@@ -162,8 +153,8 @@ impl ConsumerControl for ControlTables {
 
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError> {
         let Activity { consumer, source, failures, handled, retried, dead_lettered, .. } = activity;
-        let ([consumer, source], minute) =
-            ([&**consumer, source].map(self.0.dialect().text), self.current_minute());
+        let [consumer, source] = [&**consumer, source].map(self.0.dialect().text);
+        let minute = self.current_minute();
         let storage = if *failures == FailureStorage::Database { "database" } else { "broker" };
         let counts = [("handled", handled), ("retried", retried), ("dead_lettered", dead_lettered)];
         let sums = list(counts.map(|(column, count)| format!("{column} = {{activity}}.{column} + {count}")));
@@ -175,16 +166,7 @@ impl ConsumerControl for ControlTables {
             Activity::MINUTES,
             self.0.dialect().on_duplicate("consumer_name, source, minute")
         );
-        let record = self.0.change("recording the activity", &sql, Durability::Unsynced);
-        if_allowed(&*self.0, "{activity}", READ_WRITE, record).await.map(drop)
-    }
-
-    async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
-        if !self.0.can_read("{activity}").await? {
-            return Ok(Vec::new());
-        }
-        let sql = self.select_activity();
-        Ok(self.0.select("reading the activity", &sql, &[]).await?.iter().map(decode_activity).collect())
+        self.0.change("recording the activity", &sql, Durability::Unsynced).await.map(drop)
     }
 
     async fn record_success(
@@ -203,8 +185,7 @@ impl ConsumerControl for ControlTables {
              began_at = CASE WHEN {{successes}}.began_at BETWEEN {began} AND {} THEN {{successes}}.began_at ELSE {began} END",
             dialect.clock.after(CLOCK_TOLERANCE)
         );
-        let record = self.0.change("recording a success", &sql, Durability::Unsynced);
-        if_allowed(&*self.0, "{successes}", UPSERT, record).await.map(drop)
+        self.0.change("recording a success", &sql, Durability::Unsynced).await.map(drop)
     }
 
     async fn last_success(
@@ -220,28 +201,108 @@ impl ConsumerControl for ControlTables {
             text(source),
             clock.after(CLOCK_TOLERANCE)
         );
-        let read = self.0.select("reading the last success", &sql, &[]);
-        let rows = if_allowed(&*self.0, "{successes}", UPSERT, read).await?;
+        let rows = self.0.select("reading the last success", &sql, &[]).await?;
         Ok(rows.first().map(|row| Duration::from_micros(row.count(0))))
     }
-}
 
-/// Runs a periodic statement on an optional table. The server would log each failure, so the privileges are checked before the
-/// first statement and after a failed one.
-pub(crate) async fn if_allowed(
-    db: &dyn Database,
-    table: &'static str,
-    privileges: &[&str],
-    statement: BoxFuture<'_, Result<Vec<Row>, StoreError>>,
-) -> Result<Vec<Row>, StoreError> {
-    let allowed = &db.sharing().allowed;
-    if !lock(allowed).contains(table) {
-        db.require(table, privileges).await?;
-        lock(allowed).insert(table);
+    async fn reports(&self) -> Result<Reports, StoreError> {
+        facts::read::reports(self).await
     }
-    statement.await.inspect_err(|_| {
-        lock(allowed).remove(table);
-    })
+
+    async fn backlogs(&self) -> Result<Backlogs, StoreError> {
+        facts::read::backlogs(&*self.0).await
+    }
+
+    async fn record_losses(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        losses: &[Loss],
+    ) -> Result<(), StoreError> {
+        facts::record_losses(&*self.0, consumer, source, losses).await
+    }
+
+    async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError> {
+        facts::delete_losses(&*self.0, losses).await
+    }
+
+    async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError> {
+        facts::forget_source(&*self.0, consumer, source).await
+    }
+
+    async fn forget_relays(&self) -> Result<u64, StoreError> {
+        facts::forget_relays(&*self.0).await
+    }
+
+    async fn deployments(&self) -> Result<Vec<Deployment>, StoreError> {
+        deployments::all(&*self.0).await
+    }
+
+    async fn add_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        deployments::add(&*self.0, deployment).await
+    }
+
+    async fn replace_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        deployments::replace(&*self.0, deployment).await
+    }
+
+    async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        deployments::forget(&*self.0, deployment).await
+    }
+
+    async fn begin_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        tables: &[String],
+        max_records: u64,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64, StoreError> {
+        deployments::begin_rebuild(&*self.0, consumer, tables, max_records, progress).await
+    }
+
+    async fn is_rebuilding(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        deployments::is_rebuilding(&*self.0, consumer).await
+    }
+
+    async fn ids_to_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<String>, StoreError> {
+        deployments::ids_to_rebuild(&*self.0, consumer, ids).await
+    }
+
+    async fn delete_rebuilt_ids(&self, consumer: &ConsumerName) -> Result<usize, StoreError> {
+        deployments::delete_rebuilt_ids(&*self.0, consumer).await
+    }
+
+    async fn begin_change(&self, change: &Change) -> Result<i64, StoreError> {
+        audit::begin(&*self.0, change).await
+    }
+
+    async fn update_change(&self, id: i64, progress: &Progress) -> Result<bool, StoreError> {
+        audit::update(&*self.0, id, progress).await
+    }
+
+    async fn request_stop(&self, id: i64, operator: &str) -> Result<(), StoreError> {
+        audit::request_stop(&*self.0, id, operator).await
+    }
+
+    async fn changes(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+        audit::entries(&*self.0, filter, limit).await
+    }
+
+    async fn add_discarded(&self, id: i64, messages: &[Discarded]) -> Result<(), StoreError> {
+        audit::add_discarded(&*self.0, id, messages).await
+    }
+
+    async fn withdraw_discarded(&self, id: i64, numbers: &[u64]) -> Result<(), StoreError> {
+        audit::withdraw_discarded(&*self.0, id, numbers).await
+    }
+
+    async fn discarded(&self, id: i64, after: u64, limit: usize) -> Result<Vec<Discarded>, StoreError> {
+        audit::discarded(&*self.0, id, after, limit).await
+    }
 }
 
 pub(crate) fn decode_pause(row: &Row) -> Pause {

@@ -10,12 +10,8 @@ use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
 use crate::clock::parse_time;
-use crate::names::plain_name;
 use crate::sharing::Sharing;
 pub(crate) use crate::syntax::{Dialect, list, or_null};
-
-pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
-pub(crate) const UPSERT: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 
 /// Separates an outage, which would fail every further statement, from one statement's own result.
 pub(crate) fn unless_unavailable<T>(
@@ -34,48 +30,12 @@ pub(crate) trait Database: Send + Sync {
 
     fn sharing(&self) -> &Sharing;
 
-    async fn check_failure_tables(&self) -> Result<(), StoreError>;
+    /// The store's `InboxStore::check`.
+    async fn check_as_worker(&self) -> Result<(), StoreError>;
 
-    /// Whether the table of this placeholder exists. A missing table is empty, but the rows of one that the role cannot read are
-    /// unknown: that is a [`Fault::Schema`] that names the fix.
-    async fn can_read(&self, table: &str) -> Result<bool, StoreError>;
-
-    /// [`can_read`](Self::can_read) for each table, in one request if all are readable. The outer error is an outage.
-    async fn can_read_each(&self, tables: &[&str]) -> Result<Vec<Result<bool, StoreError>>, StoreError> {
-        let sql = Vec::from_iter(tables.iter().map(|table| format!("SELECT * FROM {table} WHERE false")));
-        let all = unless_unavailable(self.select("checking privileges", &sql.join("; "), &[]).await)?;
-        let mut results = Vec::new();
-        for table in tables {
-            results.push(if all.is_ok() {
-                Ok(true)
-            } else {
-                unless_unavailable(self.can_read(table).await)?
-            });
-        }
-        Ok(results)
-    }
-
-    /// Fails if a query of this table found nothing only because the role [cannot read](Self::can_read) its rows. Row-level security
-    /// hides them without an error.
-    async fn confirm_empty(&self, table: &str, is_empty: bool) -> Result<(), StoreError> {
-        if is_empty { self.can_read(table).await.map(drop) } else { Ok(()) }
-    }
-
-    /// Whether the table of this placeholder exists, and the role has all of the privileges on it. `false` does not mean that it is
-    /// empty; see [`can_read`](Self::can_read).
-    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError>;
-
-    /// Fails unless the table of this placeholder is [allowed](Self::allows).
-    async fn require(&self, table: &str, privileges: &[&str]) -> Result<(), StoreError> {
-        if self.allows(table, privileges).await? {
-            return Ok(());
-        }
-        let name = plain_name(table);
-        let privileges = privileges.join(", ");
-        let what = format!(
-            "table {name} is missing or not accessible; run migrate(), and on a database server grant {privileges} on it"
-        );
-        Err(StoreError::new(Fault::Schema, what))
+    /// Fails if row-level security may hide rows of this placeholder's table, which it does without an error. Only PostgreSQL has it.
+    async fn require_all_rows(&self, _table: &'static str) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// Runs SQL in a write transaction of its own.
@@ -107,17 +67,6 @@ pub(crate) trait Database: Send + Sync {
     /// Runs one query that may read whole tables, with the planner's default settings. Its rows may have timestamp columns.
     async fn scan(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         self.select(call, sql, &[]).await
-    }
-
-    /// A [`scan`](Self::scan) of this table that is [confirmed](Self::confirm_empty) concurrently, for a lookup that often finds nothing.
-    async fn look_up(&self, call: &'static str, table: &str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        let (rows, access) = futures_util::future::join(self.scan(call, sql), self.can_read(table)).await;
-        rows.and_then(|rows| if rows.is_empty() { access.map(|_| rows) } else { Ok(rows) })
-    }
-
-    /// Names a missing table of lease mode or retention, on a database whose own error would not give the fix.
-    async fn check_admin_tables(&self) -> Result<(), StoreError> {
-        Ok(())
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError>;

@@ -18,14 +18,16 @@ mod successors;
 mod triggers;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    AutoReplayStore, Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, State, Totals,
+    Trigger, Unfinished,
 };
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use self::keys::{LAST_APPLIED, due_from, has_key, in_scope, key_ids};
 use self::leasing::LeaseHint;
@@ -45,17 +47,13 @@ impl FailureTables {
     }
 
     fn hint(&self, scope: &Scope) -> Arc<LeaseHint> {
-        let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hints = self.hints.lock();
         Arc::clone(hints.entry((scope.consumer.clone(), scope.source.clone())).or_default())
     }
 }
 
 #[async_trait]
 impl FailureStore for FailureTables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.db.check_failure_tables().await
-    }
-
     async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError> {
         storing::enqueue(&mut *self.db.executor().await?, scope, records).await
     }
@@ -140,8 +138,39 @@ impl FailureStore for FailureTables {
         Ok(self.db.select("counting blocked messages", &sql, &[]).await?.first().map(blockage::decode))
     }
 
-    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
-        Some(self)
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
+        auto_replays::unfinished(&*self.db, scope, limit).await
+    }
+
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+        auto_replays::triggers(&*self.db, scope).await
+    }
+
+    async fn pending_replays(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingReplay>, StoreError> {
+        auto_replays::pending(&*self.db, scope, triggers, from, limit).await
+    }
+
+    async fn replay(
+        &self,
+        scope: &Scope,
+        rows: &[PendingReplay],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError> {
+        auto_replays::replay(&*self.db, scope, rows, request).await
+    }
+
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
+        auto_replays::remove_triggers(&*self.db, rows).await
+    }
+
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
+        auto_replays::keep_changed_keys(&*self.db, scope, rows).await
     }
 }
 

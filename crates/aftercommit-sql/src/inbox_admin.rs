@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::StoreError;
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State, Summary};
 
 use crate::executor::{self, Database, Dialect, Row};
@@ -74,7 +74,6 @@ pub(crate) async fn list(
     filter: &InboxFilter,
     limit: usize,
 ) -> Result<Vec<InboxEntry>, StoreError> {
-    db.check_admin_tables().await?;
     let dialect = db.dialect();
     // The tables' keys begin with the consumer.
     let of_consumers = if filter.consumer.is_none() && filter.id.is_some() {
@@ -83,9 +82,7 @@ pub(crate) async fn list(
     } else {
         equals(dialect, "consumer_name", filter.consumer.as_deref())
     };
-    let rows = db
-        .look_up("listing the inbox", "{messages}", &list_sql(dialect, of_consumers, filter, limit))
-        .await?;
+    let rows = db.scan("listing the inbox", &list_sql(dialect, of_consumers, filter, limit)).await?;
     Ok(rows.iter().map(entry).collect())
 }
 
@@ -128,7 +125,6 @@ fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
 }
 
 pub(crate) async fn stats(db: &dyn Database, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
-    db.check_admin_tables().await?;
     let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer)).await?;
     with_sources(db, rows.iter().filter_map(summary).collect()).await
 }
@@ -147,18 +143,8 @@ fn summary(row: &Row) -> Option<Summary> {
 }
 
 async fn with_sources(db: &dyn Database, mut summaries: Vec<Summary>) -> Result<Vec<Summary>, StoreError> {
-    db.confirm_empty("{messages}", summaries.is_empty()).await?;
-    match db.can_read("{sources}").await {
-        Ok(true) => {
-            for summary in &mut summaries {
-                summary.sources = progress::sources(db, &summary.consumer).await?;
-            }
-        }
-        Ok(false) => {}
-        Err(error) if error.fault() == Fault::Schema => {
-            summaries.iter_mut().for_each(|summary| summary.sources_error = Some(error.to_string()));
-        }
-        Err(error) => return Err(error),
+    for summary in &mut summaries {
+        summary.sources = progress::sources(db, &summary.consumer).await?;
     }
     Ok(summaries)
 }
@@ -200,15 +186,7 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
 }
 
 pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
-    let mut tables = TABLES.to_vec();
-    let mut access = db.can_read_each(&["{messages}", "{failures}"]).await?;
-    // A consumer that has only stored messages matters only to the queries of those, which fail without the privilege.
-    if matches!(access.pop(), Some(Ok(true))) {
-        tables.push("{failures}");
-    }
-    let names = consumers_in(db, &tables).await?;
-    // Row-level security hides rows without an error.
-    access.pop().filter(|_| names.is_empty()).transpose().map(|_| names)
+    consumers_in(db, &[&TABLES[..], &["{failures}"]].concat()).await
 }
 
 /// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.
@@ -217,15 +195,12 @@ pub(crate) async fn retention_states(
     consumer: Option<&str>,
 ) -> Result<Vec<Summary>, StoreError> {
     const CALL: &str = "reading the retention state";
-    db.check_admin_tables().await?;
     let dialect @ Dialect { clock, text, .. } = db.dialect();
     let mut names = consumers_in(db, &["{messages}", "{attempts}", "{retention}"]).await?;
     names.retain(|name| consumer.is_none_or(|consumer| consumer == name));
     if names.is_empty() {
-        return db.can_read("{messages}").await.map(|_| Vec::new());
+        return Ok(Vec::new());
     }
-    // Hidden rows would look like a consumer without a retention.
-    db.can_read("{retention}").await?;
     let sql = format!(
         "WITH c (n, name) AS ({}) SELECT name, {}, {}, archives FROM c LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name ORDER BY n",
         dialect.rows(names.iter().enumerate().map(|(n, name)| format!("{n}, {}", text(name)))),

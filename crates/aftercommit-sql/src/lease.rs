@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use sqlx::{FromRow, Row};
 
 use crate::clock::Clock;
 use crate::syntax::{Dialect, list};
@@ -93,10 +94,27 @@ pub(crate) fn status(clock: &Clock, record: &str) -> String {
     format!("SELECT {record} IS NOT NULL, {} FROM w ORDER BY n", lease.join(", "))
 }
 
-/// Whether the message is done, and its lease: token, attempts, the token it was taken from, seconds until expiry.
+/// Whether a message is done, and its lease if it has one.
 ///
 /// It has no timestamp, because sqlx decodes PostgreSQL's text format correctly only in a session whose time zone is UTC.
-pub(crate) type Status = (bool, Option<String>, Option<i32>, Option<String>, Option<f64>);
+#[derive(Default)]
+pub(crate) struct Status {
+    pub(crate) is_done: bool,
+    pub(crate) token: Option<String>,
+    pub(crate) attempts: Option<i32>,
+    pub(crate) taken_from: Option<String>,
+    pub(crate) seconds_left: Option<f64>,
+}
+
+impl<'r, R: Row> FromRow<'r, R> for Status
+where
+    (bool, Option<String>, Option<i32>, Option<String>, Option<f64>): FromRow<'r, R>,
+{
+    fn from_row(row: &'r R) -> Result<Self, sqlx::Error> {
+        let (is_done, token, attempts, taken_from, seconds_left) = FromRow::from_row(row)?;
+        Ok(Self { is_done, token, attempts, taken_from, seconds_left })
+    }
+}
 
 /// The results of `acquire`, from the status after it.
 ///
@@ -107,18 +125,18 @@ pub(crate) fn acquisitions(statuses: Vec<Status>, keys: &[&LeaseKey]) -> Vec<Acq
 }
 
 fn acquisition(status: Status, own_token: &str) -> Acquisition {
-    match status {
-        (true, ..) => Acquisition::Done,
-        (_, Some(token), Some(attempts), taken_from, _) if token == own_token => {
-            Acquisition::Granted { attempt: attempts.unsigned_abs(), taken_from }
-        }
-        (.., seconds) => {
-            let remaining = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-            Acquisition::InFlight { remaining: remaining.unwrap_or_default() }
-        }
+    if status.is_done {
+        return Acquisition::Done;
     }
+    if let Some(attempts) = status.attempts
+        && status.token.as_deref() == Some(own_token)
+    {
+        return Acquisition::Granted { attempt: attempts.unsigned_abs(), taken_from: status.taken_from };
+    }
+    let remaining = status.seconds_left.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    Acquisition::InFlight { remaining: remaining.unwrap_or_default() }
 }
 
-pub(crate) fn not_held((_, token, ..): Status) -> NotHeld {
-    token.map_or(NotHeld::NoLease, NotHeld::HeldBy)
+pub(crate) fn not_held(status: Status) -> NotHeld {
+    status.token.map_or(NotHeld::NoLease, NotHeld::HeldBy)
 }

@@ -32,12 +32,13 @@
 //! # Startup checks
 //! `check` rejects:
 //!
-//! - Missing tables, or tables of another schema version.
+//! - A missing table, tables of another schema version, and a role without a [worker](aftercommit_inbox::admin::Role)'s privileges.
+//!   The error then ends with the `GRANT` that provides all of them.
 //! - On PostgreSQL: `fsync`, `full_page_writes` or `synchronous_commit` off; `synchronous_commit = local` with
-//!   synchronous standbys; unlogged tables; missing privileges; standbys; read-only transactions; encodings other than
+//!   synchronous standbys; unlogged tables; standbys; read-only transactions; encodings other than
 //!   UTF8; poolers that do not support prepared statements.
 //! - On MySQL and MariaDB: `innodb_flush_log_at_trx_commit` 0 or 2; `sync_binlog` other than 1 with a binary log;
-//!   `innodb_doublewrite` off; tables that are not InnoDB; missing privileges; read-only servers; several primaries.
+//!   `innodb_doublewrite` off; tables that are not InnoDB; read-only servers; several primaries.
 //! - On SQLite: `synchronous` below FULL (below EXTRA with `journal_mode = DELETE`); `journal_mode` MEMORY or OFF;
 //!   in-memory databases; read-only files.
 //!
@@ -98,6 +99,8 @@ mod outbox_sql;
 mod progress;
 #[cfg(feature = "_database")]
 mod retention;
+#[cfg(feature = "_database")]
+mod roles;
 #[cfg(feature = "_database")]
 mod row;
 #[cfg(feature = "_database")]

@@ -152,6 +152,12 @@ pub(crate) fn plain_name(table: &str) -> String {
     Tables::quoted_by(str::to_owned, None, &Name::default()).fill(table)
 }
 
+/// The name of a placeholder's table, with the prefix and without quotes.
+#[cfg(feature = "_database")]
+pub(crate) fn prefixed_name(prefix: &Name, table: &str) -> String {
+    prefix.as_str().to_owned() + &plain_name(table)
+}
+
 /// Whether this is a table of an inbox, outbox or queue, in any schema and with any prefix.
 #[cfg(feature = "_database")]
 pub(crate) fn is_own_table(table: &str) -> bool {

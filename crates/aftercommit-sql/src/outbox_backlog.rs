@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError, chain, inert};
 use aftercommit_inbox::control::facts::EventBacklog;
 use aftercommit_outbox::Backlog;
 
@@ -43,7 +43,16 @@ pub(crate) fn decode(rows: &[Row]) -> EventBacklog {
     backlog
 }
 
+/// Measures the outbox, with the scheduled events that are due but have not been moved.
 pub(crate) async fn read(db: &dyn Database) -> Result<Backlog, StoreError> {
-    let backlog = decode(&db.select("counting events", &of_events(db.dialect()), &[]).await?);
-    Ok(Backlog::new(backlog.pending, backlog.failed, backlog.longest_wait))
+    let events = decode(&db.select("counting events", &of_events(db.dialect()), &[]).await?);
+    let due = match db.select("counting scheduled events", &of_scheduled(db.dialect()), &[]).await {
+        // A locked table must not hide the other events. The status reports it.
+        Err(error) if error.fault() == Fault::Conflict => {
+            tracing::warn!(error = %inert(chain(&error)), "the backlog omits the scheduled events that are due");
+            EventBacklog::default()
+        }
+        rows => decode(&rows?),
+    };
+    Ok(Backlog::new(events.pending + due.pending, events.failed, events.longest_wait.max(due.longest_wait)))
 }

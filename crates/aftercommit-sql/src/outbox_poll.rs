@@ -61,7 +61,7 @@ async fn poll(
             Ok(rows.first().map_or(UNKNOWN, |row| Due { events: row.is_true(0), scheduled: row.is_true(1) }))
         }
         Err(error) if error.fault() == Fault::Unavailable && !is_timeout(&error) => Err(error),
-        // Either table may be locked or inaccessible. The separate statements show which, and have the server's timeouts.
+        // Either table may be locked. The separate statements show which, and have the server's timeouts.
         Err(error) => {
             tracing::debug!(error = %inert(chain(&error)), "failed to poll the outbox; claiming instead");
             Ok(UNKNOWN)

@@ -3,82 +3,72 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Fault, StoreError};
-use aftercommit_inbox::retention::{ProgressReport, ProgressStore, Recorded, SourceProgress};
-use async_trait::async_trait;
+use aftercommit_inbox::retention::{ProgressReport, Recorded, SourceProgress};
 
 use crate::clock::Clock;
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, or_null};
+use crate::executor::{Database, Dialect, Durability, Row, or_null};
 
 /// The aggregate of `consumed_through`, which is unknown if one of its values is.
 const EARLIEST: &str = "CASE WHEN count(consumed_through) = count(*) THEN min(consumed_through) END";
 
-pub(crate) struct ProgressTables(pub(crate) Box<dyn Database>);
-
-#[async_trait]
-impl ProgressStore for ProgressTables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.require("{sources}", READ_WRITE).await?;
-        self.0.require("{retention}", &["SELECT", "INSERT", "UPDATE"]).await
+pub(crate) async fn record(database: &dyn Database, report: &ProgressReport) -> Result<Recorded, StoreError> {
+    const CALL: &str = "recording the source's progress";
+    let dialect @ Dialect { clock, text, .. } = database.dialect();
+    let [consumer, broker, source, instance] =
+        [report.consumer.as_str(), &report.broker, &report.source, &report.instance].map(text);
+    let [delivered, consumed] = [report.delivered_through, report.consumed_through]
+        .map(|time| or_null(time.map(|time| clock.at(time))));
+    let retention = or_null(report.retention.map(|age| age.as_millis()));
+    let expires_at = clock.after(report.expires_in);
+    let now = clock.now;
+    let of_source = of_source(&consumer, &broker, &source);
+    let on_duplicate = dialect.on_duplicate("consumer_name, broker, source, instance");
+    // MySQL reads the table that a statement changes only through a derived table.
+    let mut sql = vec![
+        lock(dialect, &consumer, report.retention.map(|_| report.archives)),
+        format!(
+            "INSERT INTO {{sources}} (consumer_name, broker, source, instance, retention_ms, delivered_through, \
+             consumed_through, expires_at) VALUES ({consumer}, {broker}, {source}, {instance}, {retention}, {delivered}, \
+             coalesce({consumed}, (SELECT earliest FROM (SELECT {EARLIEST} AS earliest FROM {of_source}) AS e)), {expires_at}) \
+             {on_duplicate} retention_ms = {retention}, delivered_through = {delivered}, \
+             consumed_through = coalesce({consumed}, {{sources}}.consumed_through), expires_at = {expires_at}"
+        ),
+        format!(
+            "DELETE FROM {of_source} AND instance <> {instance} AND expires_at <= (SELECT latest FROM (SELECT max(expiry) AS latest \
+             FROM (SELECT expires_at AS expiry FROM {of_source} AND expires_at < {consumed}) AS e WHERE NOT EXISTS \
+             (SELECT 1 FROM {of_source} AND expires_at > e.expiry AND coalesce(consumed_through <= e.expiry, true))) AS l)"
+        ),
+        summarise(&consumer),
+        select_sources(clock, &consumer),
+    ];
+    if let Some(interval) = report.prune_interval {
+        let is_due = is_prune_due(clock, interval);
+        let may_prune = format!("consumer_name = {consumer} AND caught_up_at IS NOT NULL AND {is_due}");
+        // If the turn comes between these two statements, it is recorded but not taken, and pruning waits for the next.
+        sql.push(format!("SELECT 1 FROM {{retention}} WHERE {may_prune}"));
+        sql.push(format!("UPDATE {{retention}} SET prune_started_at = {now} WHERE {may_prune}"));
     }
+    // A lost report only leaves an earlier time. A lost first report is followed by no commit that survives.
+    let mut rows = database.change(CALL, &sql.join("; "), Durability::Unsynced).await?;
+    let may_prune = rows.pop_if(|row| row.is_true(0)).is_some();
+    let now = rows.first().and_then(|row| row.time(6));
+    let now = now.ok_or_else(|| {
+        StoreError::new(Fault::Schema, format!("{CALL}: inbox_sources does not have the new row"))
+    })?;
+    Ok(Recorded::new(now, rows.iter().map(decode).collect(), may_prune))
+}
 
-    async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
-        const CALL: &str = "recording the source's progress";
-        let dialect @ Dialect { clock, text, .. } = self.0.dialect();
-        let [consumer, broker, source, instance] =
-            [report.consumer.as_str(), &report.broker, &report.source, &report.instance].map(text);
-        let [delivered, consumed] = [report.delivered_through, report.consumed_through]
-            .map(|time| or_null(time.map(|time| clock.at(time))));
-        let retention = or_null(report.retention.map(|age| age.as_millis()));
-        let expires_at = clock.after(report.expires_in);
-        let now = clock.now;
-        let of_source = of_source(&consumer, &broker, &source);
-        let on_duplicate = dialect.on_duplicate("consumer_name, broker, source, instance");
-        // MySQL reads the table that a statement changes only through a derived table.
-        let mut sql = vec![
-            lock(dialect, &consumer, report.retention.map(|_| report.archives)),
-            format!(
-                "INSERT INTO {{sources}} (consumer_name, broker, source, instance, retention_ms, delivered_through, \
-                 consumed_through, expires_at) VALUES ({consumer}, {broker}, {source}, {instance}, {retention}, {delivered}, \
-                 coalesce({consumed}, (SELECT earliest FROM (SELECT {EARLIEST} AS earliest FROM {of_source}) AS e)), {expires_at}) \
-                 {on_duplicate} retention_ms = {retention}, delivered_through = {delivered}, \
-                 consumed_through = coalesce({consumed}, {{sources}}.consumed_through), expires_at = {expires_at}"
-            ),
-            format!(
-                "DELETE FROM {of_source} AND instance <> {instance} AND expires_at <= (SELECT latest FROM (SELECT max(expiry) AS latest \
-                 FROM (SELECT expires_at AS expiry FROM {of_source} AND expires_at < {consumed}) AS e WHERE NOT EXISTS \
-                 (SELECT 1 FROM {of_source} AND expires_at > e.expiry AND coalesce(consumed_through <= e.expiry, true))) AS l)"
-            ),
-            summarise(&consumer),
-            select_sources(clock, &consumer),
-        ];
-        if let Some(interval) = report.prune_interval {
-            let is_due = is_prune_due(clock, interval);
-            let may_prune = format!("consumer_name = {consumer} AND caught_up_at IS NOT NULL AND {is_due}");
-            // If the turn comes between these two statements, it is recorded but not taken, and pruning waits for the next.
-            sql.push(format!("SELECT 1 FROM {{retention}} WHERE {may_prune}"));
-            sql.push(format!("UPDATE {{retention}} SET prune_started_at = {now} WHERE {may_prune}"));
-        }
-        // A lost report only leaves an earlier time. A lost first report is followed by no commit that survives.
-        let mut rows = self.0.change(CALL, &sql.join("; "), Durability::Unsynced).await?;
-        let may_prune = rows.pop_if(|row| row.is_true(0)).is_some();
-        let now = rows.first().and_then(|row| row.time(6));
-        let now = now.ok_or_else(|| {
-            StoreError::new(Fault::Schema, format!("{CALL}: inbox_sources does not have the new row"))
-        })?;
-        Ok(Recorded::new(now, rows.iter().map(decode).collect(), may_prune))
-    }
-
-    async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
-        sources(&*self.0, consumer.as_str()).await
-    }
-
-    async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError> {
-        let dialect = self.0.dialect();
-        let [consumer, broker, source] = [consumer.as_str(), broker, source].map(dialect.text);
-        let delete = format!("DELETE FROM {}", of_source(&consumer, &broker, &source));
-        let sql = [lock(dialect, &consumer, None), delete, summarise(&consumer)].join("; ");
-        self.0.change("forgetting a source", &sql, Durability::Full).await.map(drop)
-    }
+pub(crate) async fn forget(
+    database: &dyn Database,
+    consumer: &ConsumerName,
+    broker: &str,
+    source: &str,
+) -> Result<(), StoreError> {
+    let dialect = database.dialect();
+    let [consumer, broker, source] = [consumer.as_str(), broker, source].map(dialect.text);
+    let delete = format!("DELETE FROM {}", of_source(&consumer, &broker, &source));
+    let sql = [lock(dialect, &consumer, None), delete, summarise(&consumer)].join("; ");
+    database.change("forgetting a source", &sql, Durability::Full).await.map(drop)
 }
 
 pub(crate) async fn sources(db: &dyn Database, consumer: &str) -> Result<Vec<SourceProgress>, StoreError> {
@@ -90,13 +80,12 @@ fn of_source(consumer: &str, broker: &str, source: &str) -> String {
     format!("{{sources}} WHERE consumer_name = {consumer} AND broker = {broker} AND source = {source}")
 }
 
-/// Serialises a consumer's changes. `behind_at` keeps instances of earlier releases, which do not know the sources, from pruning.
+/// Serialises a consumer's changes.
 fn lock(dialect: &Dialect, consumer: &str, archives: Option<bool>) -> String {
-    let now = dialect.clock.now;
     let archives = or_null(archives);
     format!(
-        "INSERT INTO {{retention}} (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
-         {} archives = coalesce({archives}, {{retention}}.archives), behind_at = {now}",
+        "INSERT INTO {{retention}} (consumer_name, archives) VALUES ({consumer}, coalesce({archives}, false)) \
+         {} archives = coalesce({archives}, {{retention}}.archives)",
         dialect.on_duplicate("consumer_name")
     )
 }

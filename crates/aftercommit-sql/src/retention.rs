@@ -1,60 +1,31 @@
 //! The SQL of retention that the dialects share. `$1` is the consumer.
 
 use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::retention::Report;
 use time::OffsetDateTime;
 
-use crate::clock::Clock;
 use crate::executor::Database;
 
 pub(crate) async fn pruned_through(
     db: &dyn Database,
     consumer: &ConsumerName,
 ) -> Result<Option<OffsetDateTime>, StoreError> {
-    if !db.can_read("{retention}").await? {
-        return Ok(None);
-    }
+    // A hidden row would let a replay repeat a message whose record was pruned.
+    db.require_all_rows("{retention}").await?;
     let name = (db.dialect().text)(consumer.as_str());
     let sql = format!("SELECT pruned_through FROM {{retention}} WHERE consumer_name = {name}");
     let rows = db.scan("reading the retention state", &sql).await?;
     Ok(rows.first().and_then(|row| row.time(0)))
 }
 
-/// Returns the time if the caller is to prune, else NULL.
-pub(crate) fn report(clock: &Clock, report: &Report) -> String {
-    let now = clock.now;
-    let seconds = report.retention.as_secs_f64();
-    let archives = report.archives;
-    let changes = if report.is_behind {
-        format!("behind_at = {now}")
-    } else {
-        let is_quiet = format!("r.behind_at <= {}", clock.ago(report.quiet));
-        let is_due =
-            format!("(r.prune_started_at IS NULL OR r.prune_started_at <= {})", clock.ago(report.interval));
-        format!(
-            "behind_at = coalesce(r.behind_at, {now}), \
-             caught_up_at = CASE WHEN {is_quiet} THEN {now} ELSE r.caught_up_at END, \
-             prune_started_at = CASE WHEN {is_quiet} AND {is_due} THEN {now} ELSE r.prune_started_at END"
-        )
-    };
-    format!(
-        "INSERT INTO {{retention}} AS r (consumer_name, retention_seconds, archives, behind_at) \
-         VALUES ($1, {seconds:.3}, {archives}, {now}) \
-         ON CONFLICT (consumer_name) DO UPDATE SET retention_seconds = excluded.retention_seconds, archives = {archives}, {changes} \
-         RETURNING CASE WHEN prune_started_at = {now} AND behind_at < {now} THEN prune_started_at END"
-    )
-}
-
 /// A condition on record `m`: no stored message waits to be checked against it. The scalar subquery is one index lookup per record.
 ///
-/// Fails if the role cannot read the stored messages. Even a consumer with failures at the broker may have some from an earlier deployment.
+/// Fails if stored messages may be hidden. Even a consumer with failures at the broker may have some from an earlier deployment.
 pub(crate) async fn is_not_needed(db: &dyn Database) -> Result<&'static str, StoreError> {
-    Ok(if db.can_read("{failures}").await? {
+    db.require_all_rows("{failures}").await?;
+    Ok(
         "(SELECT 1 FROM {failures} AS f WHERE f.message_id = m.message_id AND f.consumer_name = m.consumer_name \
-         AND f.state <> 'dead' LIMIT 1) IS NULL"
-    } else {
-        "true"
-    })
+         AND f.state <> 'dead' LIMIT 1) IS NULL",
+    )
 }
 
 /// Raises `pruned_through` to the newest of the `records` that are being deleted.
@@ -83,7 +54,7 @@ pub(crate) fn delete_leases(records: &str) -> String {
 
 /// The table and the condition of a consumer's stale counters.
 ///
-/// A [start](crate::counters) sets the time too. Only a counter that an earlier version wrote has none.
+/// A [start](crate::counters) sets the time too. A stored counter may have none.
 pub(crate) fn stale_attempts(consumer: &str, cutoff: &str) -> String {
     format!(
         "{{attempts}} WHERE consumer_name = {consumer} AND (last_failed_at IS NULL OR last_failed_at < {cutoff})"

@@ -8,8 +8,9 @@
 //!
 //! The due keys of stored messages are scanned in the same way.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Full scans may cost one part in this many of the elapsed time.
 const FULL_SCAN_RATIO: u32 = 10;
@@ -78,7 +79,7 @@ impl<C: Clone + Ord> ScanHint<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

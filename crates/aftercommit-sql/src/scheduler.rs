@@ -4,19 +4,17 @@
 //! durably and after the move, so a cancellation that finds the row is in time, even after a crash or failover of the database.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Fault, StoreError, chain, inert};
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest};
+use aftercommit_outbox::{Cancellation, ClaimRequest};
 
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list};
-use crate::outbox_backlog;
+use crate::executor::{Database, Dialect, Durability, Row, list};
 
 /// Below the relay's default poll interval, so that each round of polls checks once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The wait after the table could not be used.
+/// The wait after a failed move.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What an event keeps, apart from its id.
@@ -32,9 +30,8 @@ pub(crate) type Turn<'a> = tokio::sync::MutexGuard<'a, Option<Instant>>;
 #[derive(Default)]
 pub(crate) struct Scheduler {
     next_check: tokio::sync::Mutex<Option<Instant>>,
-    is_accessible: AtomicBool,
-    /// Why the last move failed, unless the database was unavailable.
-    failure: Mutex<Option<(Fault, String)>>,
+    /// Whether the last move failed, unless the database was unavailable.
+    has_failed: AtomicBool,
 }
 
 impl Scheduler {
@@ -56,9 +53,9 @@ impl Scheduler {
         Some(turn)
     }
 
-    /// Whether the table could be used the last time.
+    /// Whether a poll can read the table without the risk of waiting for a lock that the last move has met.
     pub(crate) fn is_usable(&self) -> bool {
-        self.is_accessible.load(Relaxed) && self.failure().is_none()
+        !self.has_failed.load(Relaxed)
     }
 
     /// Moves at most as many events as the claim asks for, so that many due at once do not delay all others. Returns whether it moved any.
@@ -76,46 +73,16 @@ impl Scheduler {
                 *turn = None;
                 Ok(true)
             }
-            // The other events must still be published while this table is missing, inaccessible or locked.
-            Err(error) if is_table_unusable(&error) => {
-                self.is_accessible.store(false, Relaxed);
-                let previous = self.failure().replace((error.fault(), chain(&error)));
-                if previous.is_none() {
-                    tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
+            // The other events must still be published, for example while this table is locked.
+            Err(error) if matches!(error.fault(), Fault::Conflict | Fault::Refused | Fault::Schema) => {
+                if !self.has_failed.swap(true, Relaxed) {
+                    tracing::warn!(error = %inert(chain(&error)), "failed to publish scheduled events; retrying");
                 }
                 *turn = Some(Instant::now() + RECHECK_INTERVAL);
                 Ok(false)
             }
             result => result,
         }
-    }
-
-    /// Fails if due events could not be counted or moved. A table that does not exist has none.
-    pub(crate) async fn check(&self, db: &dyn Database) -> Result<(), StoreError> {
-        if !db.can_read("{scheduled}").await? {
-            return Ok(());
-        }
-        db.require("{scheduled}", READ_WRITE).await?;
-        db.select("reading scheduled events", "SELECT 1 FROM {scheduled} WHERE false", &[]).await?;
-        match self.failure().clone() {
-            Some((fault, what)) => Err(StoreError::new(fault, what)),
-            None => Ok(()),
-        }
-    }
-
-    /// Measures the outbox, with the events that are due but have not been moved. If it cannot read those, [`check`](Self::check)
-    /// gives the reason.
-    pub(crate) async fn backlog(&self, db: &dyn Database) -> Result<Backlog, StoreError> {
-        let backlog = outbox_backlog::read(db).await?;
-        if !self.is_accessible.load(Relaxed) && !db.allows("{scheduled}", &["SELECT"]).await? {
-            return Ok(backlog);
-        }
-        let sql = outbox_backlog::of_scheduled(db.dialect());
-        let due = match db.select("counting scheduled events", &sql, &[]).await {
-            Err(error) if is_table_unusable(&error) => return Ok(backlog),
-            rows => outbox_backlog::decode(&rows?),
-        };
-        Ok(Backlog::new(backlog.pending + due.pending, backlog.failed, backlog.oldest.max(due.longest_wait)))
     }
 
     /// Returns whether it moved an event.
@@ -126,10 +93,6 @@ impl Scheduler {
         request: &ClaimRequest<'_>,
     ) -> Result<bool, StoreError> {
         const CALL: &str = "moving scheduled events to the outbox";
-        if !self.is_accessible.load(Relaxed) {
-            db.require("{scheduled}", READ_WRITE).await?;
-            self.is_accessible.store(true, Relaxed);
-        }
         let dialect @ Dialect { for_update_skip_locked, .. } = db.dialect();
         let due = due(dialect);
         let mut rows = Vec::new();
@@ -150,12 +113,8 @@ impl Scheduler {
             }
             writer.commit(CALL, Durability::Unsynced).await?;
         }
-        *self.failure() = None;
+        self.has_failed.store(false, Relaxed);
         Ok(!rows.is_empty())
-    }
-
-    fn failure(&self) -> MutexGuard<'_, Option<(Fault, String)>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -166,10 +125,6 @@ pub(crate) fn due(dialect: &Dialect) -> String {
         "{{scheduled}} {} WHERE not_before <= {now} ORDER BY not_before, position",
         dialect.using("by_due")
     )
-}
-
-const fn is_table_unusable(error: &StoreError) -> bool {
-    matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Conflict)
 }
 
 /// The first rows, up to the one whose payload reaches the limit.

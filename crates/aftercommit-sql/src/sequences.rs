@@ -12,22 +12,6 @@ pub(crate) const SOURCES: &str =
 pub(crate) const LAST: &str =
     "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
 
-/// A consumer that was upgraded without a migration or a grant keeps running.
-pub(crate) fn warn_of_unrecorded_sources() {
-    tracing::warn!(
-        "the table inbox_aggregates is missing or not accessible, so an aggregate id that two sources share may go undetected; \
-         run migrate(), grant SELECT and INSERT on it, and restart"
-    );
-}
-
-#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
-pub(crate) fn unknown_sources(table: &str) -> StoreError {
-    let what = format!(
-        "the role cannot read {table}; run migrate() and GRANT SELECT, INSERT ON {table}, restart, and replay the event"
-    );
-    StoreError::new(aftercommit_core::Fault::Schema, what)
-}
-
 pub(crate) async fn last_applied(
     db: &dyn Database,
     consumer: &ConsumerName,
@@ -53,8 +37,8 @@ pub(crate) async fn skip(
     aggregate: &str,
     sequence: i64,
 ) -> Result<bool, StoreError> {
-    let ([consumer, aggregate], now) =
-        ([consumer.as_str(), aggregate].map(db.dialect().text), db.dialect().clock.now);
+    let [consumer, aggregate] = [consumer.as_str(), aggregate].map(db.dialect().text);
+    let now = db.dialect().clock.now;
     let sql = format!(
         "INSERT INTO {{sequences}} AS s (consumer_name, aggregate_id, last_applied) VALUES ({consumer}, {aggregate}, {sequence}) \
          ON CONFLICT (consumer_name, aggregate_id) DO UPDATE SET last_applied = {sequence}, updated_at = {now} \

@@ -5,16 +5,6 @@ use std::time::Instant;
 use aftercommit_core::{Fault, StoreError};
 use sqlx::{Database, Pool};
 
-/// Selects the tables to check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Feature {
-    Inbox,
-    Outbox,
-    Leases,
-    Retention,
-    Failures,
-}
-
 /// Leaves two of the pool's connections to the store's own statements.
 pub(crate) fn max_sessions(pool: &Pool<impl Database>) -> usize {
     let connections = usize::try_from(pool.options().get_max_connections()).unwrap_or(usize::MAX);

@@ -7,11 +7,12 @@ pub(crate) mod turns;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use aftercommit_inbox::control::Instance;
 use aftercommit_inbox::store::SharedState;
 use aftercommit_outbox::WakeHandle;
+use parking_lot::Mutex;
 use sqlx::Pool;
 use tokio::sync::watch;
 
@@ -24,8 +25,6 @@ pub(crate) struct Sharing {
     #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
     pub(crate) turns: turns::Turns,
     pub(crate) heartbeats: Groups<Instance, ()>,
-    /// The optional tables whose privileges were checked, and on which no statement has failed since.
-    pub(crate) allowed: Mutex<HashSet<&'static str>>,
     queries: Groups<String, Vec<Row>>,
     /// The polls that found nothing the last time.
     idle_polls: Mutex<HashSet<String>>,
@@ -41,7 +40,7 @@ impl Sharing {
         static STORES: Mutex<BTreeMap<(usize, String), Weak<Sharing>>> = Mutex::new(BTreeMap::new());
         // A pool has no id, but its clones return the same reference.
         let key = (std::ptr::from_ref(pool.options()).addr(), format!("{options:?}"));
-        let mut stores = lock(&STORES);
+        let mut stores = STORES.lock();
         stores.retain(|_, sharing| sharing.strong_count() > 0);
         let sharing = stores.get(&key).and_then(Weak::upgrade).unwrap_or_default();
         stores.insert(key, Arc::downgrade(&sharing));
@@ -62,8 +61,4 @@ impl Sharing {
             relay.wake();
         }
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,14 +1,13 @@
-//! `VerifyingStore` for every database.
+//! The SQL of verified consumers, for every database.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::lease::{LeaseKey, VerifyingStore};
-use async_trait::async_trait;
+use aftercommit_inbox::lease::LeaseKey;
 
 use crate::durability::own_write;
-use crate::executor::{Database as _, Durability, Executor, UPSERT};
+use crate::executor::{Durability, Executor};
 use crate::lease::complete_all;
 
 async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
@@ -17,7 +16,11 @@ async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
     db.commit(CALL, Durability::Full).await
 }
 
-async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, StoreError> {
+pub(crate) async fn sync_records(db: &mut dyn Executor) -> Result<(), StoreError> {
+    sync(db, &own_write()).await
+}
+
+pub(crate) async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, StoreError> {
     let Some(first) = keys.first() else { return Ok(Vec::new()) };
     let dialect = db.dialect();
     let sql = dialect.select_recorded(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
@@ -30,7 +33,7 @@ async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, 
     Ok(keys.iter().map(|key| found.contains(key.id.as_str())).collect())
 }
 
-async fn replace_token(
+pub(crate) async fn replace_token(
     db: &mut dyn Executor,
     key: &LeaseKey,
     token: &str,
@@ -46,43 +49,3 @@ async fn replace_token(
     );
     db.autocommit("replacing a lease's token", &sql, Durability::Full).await.map(drop)
 }
-
-macro_rules! verifying_store {
-    ($store:ty) => {
-        #[async_trait]
-        impl VerifyingStore for $store {
-            async fn check_verifying(&self) -> Result<(), StoreError> {
-                self.require("{pauses}", UPSERT).await
-            }
-
-            async fn verify_records(
-                &self,
-                session: &mut Self::Session,
-                keys: &[&LeaseKey],
-            ) -> Result<Vec<bool>, StoreError> {
-                verify(session, keys).await
-            }
-
-            async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
-                sync(session, &own_write()).await
-            }
-
-            async fn replace_token(
-                &self,
-                session: &mut Self::Session,
-                key: &LeaseKey,
-                token: &str,
-                duration: Duration,
-            ) -> Result<(), StoreError> {
-                replace_token(session, key, token, duration).await
-            }
-        }
-    };
-}
-
-#[cfg(feature = "sqlx-postgres")]
-verifying_store!(crate::PgInbox);
-#[cfg(feature = "sqlx-mysql")]
-verifying_store!(crate::MySqlInbox);
-#[cfg(feature = "sqlx-sqlite")]
-verifying_store!(crate::SqliteInbox);

@@ -1,7 +1,7 @@
 //! The handler that runs a config file's statements.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, RwLock};
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit::core::handling::{is_rebuilding, record_append};
@@ -12,6 +12,7 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use aftercommit_mapping::{MAX_QUOTED, Value};
 use async_trait::async_trait;
+use parking_lot::RwLock;
 
 use super::converter;
 use super::dialect::{Cause, Dialect, Prepared};
@@ -91,9 +92,7 @@ impl<S: Dialect> SqlHandler<S> {
 
     /// A route's statements as they are prepared now.
     pub(super) fn statements(&self, route: usize) -> impl Iterator<Item = Arc<Prepared>> {
-        self.prepared[route]
-            .iter()
-            .map(|slot| Arc::clone(&slot.read().unwrap_or_else(PoisonError::into_inner)))
+        self.prepared[route].iter().map(|slot| Arc::clone(&slot.read()))
     }
 
     /// The statements that the current call runs, with their indexes in the route. A rebuild skips those of the outbox.
@@ -166,7 +165,7 @@ impl<S: Dialect> SqlHandler<S> {
             match self.store.prepare(statement, &route.parameters).await {
                 Ok(current) if current.sql.as_str() == prepared.sql.as_str() => {}
                 Ok(current) => {
-                    *slot.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(current);
+                    *slot.write() = Arc::new(current);
                     return Failure::infrastructure(format!(
                         "the columns of the statement at {at} have changed; it runs again with their new types"
                     ));

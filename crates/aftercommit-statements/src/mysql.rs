@@ -133,10 +133,9 @@ impl Dialect for MySqlInbox {
         let is_condition = |token: &&str| is(token, &["WHERE", "JOIN"]);
         let tokens = Syntax::MySql.tokens(&sql);
         let selects_into = tokens.windows(2).any(|pair| is(pair[0], &["INTO"]) && pair[1] == "@");
-        let repaired = match tables.first() {
-            Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
-            None => None,
-        };
+        if let Some((schema, table)) = tables.first() {
+            upsert::check(&mut db, &sql, *schema, table).await?;
+        }
         let has_variables = !reset::user_variables(&sql).is_empty();
         let needs_response = slots.contains(&Slot::RowCount) || zone.needs_server(parameters);
         let mysql = Plan {
@@ -144,7 +143,7 @@ impl Dialect for MySqlInbox {
                 || has_variables
                 || needs_response
                 || starts_with_large_column(&described)),
-            decimals: placeholders::decimals(repaired.as_ref().unwrap_or(&sql), &slots),
+            decimals: placeholders::decimals(&sql, &slots),
             slots,
             types: Types::read(&mut db).await?,
             compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
@@ -152,7 +151,7 @@ impl Dialect for MySqlInbox {
             has_variables,
             needs_instants: zone.needs_instants(&mut db, statement, &tables).await?,
         };
-        Ok(Prepared { mysql, ..Prepared::new(repaired.unwrap_or(sql), statement.parameters.clone()) })
+        Ok(Prepared { mysql, ..Prepared::new(sql, statement.parameters.clone()) })
     }
 
     async fn begin_message(

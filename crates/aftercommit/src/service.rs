@@ -16,7 +16,7 @@ use aftercommit_core::{BoxFuture, Broker, Secret, Subscription};
 use aftercommit_inbox::deployment::Queues;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 use aftercommit_inbox::store::IntoInbox;
-use aftercommit_inbox::{Consumer, Handler, InboxStore, RetentionStore, shutdown_signal};
+use aftercommit_inbox::{Consumer, Handler, InboxStore, shutdown_signal};
 use aftercommit_outbox::{HasOutbox, Relay, RelayError};
 
 pub use self::error::ServiceError;
@@ -32,11 +32,11 @@ use crate::endpoints::{Endpoints, InstallError};
 /// inbox where that is safe. It waits for an unavailable broker, and shuts down gracefully on SIGTERM or SIGINT.
 ///
 /// ```no_run
-/// # use aftercommit::inbox::{InboxStore, RetentionStore};
+/// # use aftercommit::inbox::InboxStore;
 /// use aftercommit::{Router, Service, Subscription};
 ///
 /// # async fn example<S>(store: S, router: Router<S>) -> Result<(), Box<dyn std::error::Error>>
-/// # where S: InboxStore + RetentionStore + Clone + aftercommit::outbox::HasOutbox {
+/// # where S: InboxStore + Clone + aftercommit::outbox::HasOutbox {
 /// let orders = Subscription::topic("shipping", "orders")?.ordered();
 /// Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
 /// # Ok(()) }
@@ -100,7 +100,7 @@ pub(crate) struct Brokers {
 type StartRelay = Box<dyn Fn(&Brokers, Vec<Subscription>, &str) -> StartingRelay + Send + Sync>;
 type StartingRelay = BoxFuture<'static, Result<aftercommit_outbox::Running, RelayError>>;
 
-impl<S: InboxStore + RetentionStore + Clone> Service<S> {
+impl<S: InboxStore + Clone> Service<S> {
     /// Creates a service on the broker that the [URL](crate::connect) selects. Nothing connects until it [runs](Self::run).
     ///
     /// `store` is an inbox, such as `PgInbox`, or its outbox.

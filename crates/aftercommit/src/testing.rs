@@ -29,7 +29,7 @@ use aftercommit_inbox::failures::{Query, Scope, State, StoredFailures};
 use aftercommit_inbox::letters::Bulk;
 #[doc(inline)]
 pub use aftercommit_inbox::test_mode::Outcome;
-use aftercommit_inbox::{InboxStore, RetentionStore, json, test_mode};
+use aftercommit_inbox::{InboxStore, json, test_mode};
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::{HasOutbox, OutboxAdmin, OutboxStore as _};
 use serde::de::DeserializeOwned;
@@ -75,7 +75,7 @@ struct Report {
     outcome: Outcome,
 }
 
-impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
+impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
     /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used.
     pub async fn start(service: Service<S>) -> Result<Self, TestError> {
         let mut service =
@@ -256,9 +256,7 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
             }
         }
         for queue in self.broker.subscribers(None) {
-            if let Some(failures) = self.store.failure_store()
-                && test_mode::has_due_rows(&*failures, &Scope::of(&queue.subscription)).await?
-            {
+            if test_mode::has_due_rows(&*self.store.failure_store(), &Scope::of(&queue.subscription)).await? {
                 return Ok(Some(format!("{} to handle a stored message", queue.consumer())));
             }
         }

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State, Summary};
+use aftercommit_core::{ConsumerName, Finding};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, State, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -114,5 +114,18 @@ impl InboxAdmin for ModelStore {
 
     async fn consumers(&self) -> Result<Vec<String>, StoreError> {
         self.read("listing the consumers", consumers).await
+    }
+
+    async fn check_role(&self, _: Role) -> Result<(), StoreError> {
+        self.check_tables().await
+    }
+
+    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+        self.stats(consumer).await
+    }
+
+    /// Every commit is durable.
+    async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
+        self.read("checking the settings", |_| Vec::new()).await
     }
 }

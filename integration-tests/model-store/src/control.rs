@@ -1,17 +1,21 @@
-//! Pauses, heartbeats, activity and successes.
+//! [`ConsumerControl`], with the statements of pauses, heartbeats, activity and successes.
 
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::control::facts::FactStore;
+use aftercommit_core::facts::Loss;
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
+use aftercommit_inbox::control::facts::{Backlogs, RecordedLoss, Reports};
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
-use aftercommit_inbox::deployment::DeploymentStore;
+use aftercommit_inbox::deployment::Deployment;
 use async_trait::async_trait;
 
 use crate::engine::Engine;
 use crate::error::Executed;
+use crate::rows::message_keys;
 use crate::store::Tables;
+use crate::{audit, deployments, facts};
 
 fn key_of(instance: &Instance) -> [String; 3] {
     [instance.consumer.clone(), instance.source.clone(), instance.id.clone()]
@@ -21,7 +25,7 @@ fn current_minute(db: &Engine) -> i64 {
     db.now().unix_timestamp() / 60
 }
 
-fn instances(db: &Engine, consumer: Option<&ConsumerName>) -> Vec<Instance> {
+pub(crate) fn instances(db: &Engine, consumer: Option<&ConsumerName>) -> Vec<Instance> {
     let [overdue, expired] =
         [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| Some(db.ago(age)));
     let mut rows = Vec::from_iter(db.instances.iter().map(|(_, row)| row.clone()));
@@ -54,7 +58,7 @@ fn record_activity(db: &mut Engine, mut activity: Activity) -> Executed {
     db.activity.put(&key, activity)
 }
 
-fn activity(db: &Engine) -> Vec<Activity> {
+pub(crate) fn activity(db: &Engine) -> Vec<Activity> {
     let rows = db.activity.iter().map(|((.., minute), row)| {
         let mut row = row.clone();
         row.minutes_ago = (current_minute(db) - minute).try_into().unwrap_or(0);
@@ -65,18 +69,6 @@ fn activity(db: &Engine) -> Vec<Activity> {
 
 #[async_trait]
 impl ConsumerControl for Tables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_tables().await
-    }
-
-    fn facts(&self) -> Option<&dyn FactStore> {
-        Some(self)
-    }
-
-    fn deployments(&self) -> Option<&dyn DeploymentStore> {
-        Some(self)
-    }
-
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {
         let (consumer, reason) = (consumer.clone(), readable(reason, MAX_ERROR));
         let pause = move |db: &mut Engine| {
@@ -132,10 +124,6 @@ impl ConsumerControl for Tables {
             .await
     }
 
-    async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
-        self.0.read("reading the activity", activity).await
-    }
-
     async fn record_success(
         &self,
         consumer: &ConsumerName,
@@ -158,5 +146,148 @@ impl ConsumerControl for Tables {
         let key = (consumer.clone(), source.to_owned());
         let age = |db: &Engine| Some((db.now() - *db.successes.get(&key)?).try_into().unwrap_or_default());
         self.0.read("reading the last success", age).await
+    }
+
+    async fn reports(&self) -> Result<Reports, StoreError> {
+        self.0.read("reading the status", facts::reports).await
+    }
+
+    async fn backlogs(&self) -> Result<Backlogs, StoreError> {
+        self.0.read("reading the status", facts::backlogs).await
+    }
+
+    async fn record_losses(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        losses: &[Loss],
+    ) -> Result<(), StoreError> {
+        let consumer = consumer.to_string();
+        let source = source.to_owned();
+        let losses = losses.to_vec();
+        let record = move |db: &mut Engine| {
+            losses.iter().try_for_each(|loss| facts::record_loss(db, &consumer, &source, loss))
+        };
+        self.0.change_durably("recording a loss", record).await
+    }
+
+    async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError> {
+        let losses = losses.to_vec();
+        let delete = move |db: &mut Engine| db.losses.delete_where(|_, row| losses.contains(row));
+        self.0.change_durably("acknowledging losses", delete).await
+    }
+
+    async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError> {
+        let consumer = consumer.to_string();
+        let source = source.to_owned();
+        self.0
+            .change_durably("forgetting a source", move |db| facts::forget_source(db, &consumer, &source))
+            .await
+    }
+
+    /// Without an outbox, no relay has run.
+    async fn forget_relays(&self) -> Result<u64, StoreError> {
+        self.0.change_durably("forgetting the relays", |_| Ok(0)).await
+    }
+
+    async fn deployments(&self) -> Result<Vec<Deployment>, StoreError> {
+        self.0.read("reading the deployments", deployments::all).await
+    }
+
+    async fn add_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        let row = deployment.clone();
+        let add =
+            move |db: &mut Engine| db.deployments.upsert(&deployments::key_of(&row), row.clone(), |_| ());
+        self.0.change_durably("recording a deployment", add).await
+    }
+
+    async fn replace_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        let row = deployment.clone();
+        let replace = move |db: &mut Engine| db.deployments.put(&deployments::key_of(&row), row.clone());
+        self.0.change_durably("recording a deployment", replace).await
+    }
+
+    async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
+        let key = deployments::key_of(deployment);
+        self.0.change_durably("forgetting a deployment", move |db| db.deployments.delete(&key)).await
+    }
+
+    async fn begin_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        tables: &[String],
+        max_records: u64,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64, StoreError> {
+        deployments::begin_rebuild(&self.0, consumer, tables, max_records)
+            .await
+            .inspect(|records| progress(*records))
+    }
+
+    async fn is_rebuilding(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        self.0
+            .read("looking for a rebuild", |db| db.rebuilds.iter().any(|((name, _), ())| name == consumer))
+            .await
+    }
+
+    async fn ids_to_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<String>, StoreError> {
+        let keys = message_keys(consumer, ids);
+        let find = |db: &Engine| {
+            keys.iter().filter(|key| db.rebuilds.contains(key)).map(|(_, id)| id.to_string()).collect()
+        };
+        self.0.read("reading the ids to rebuild", find).await
+    }
+
+    async fn delete_rebuilt_ids(&self, consumer: &ConsumerName) -> Result<usize, StoreError> {
+        let consumer = consumer.clone();
+        self.0.change("deleting rebuilt ids", move |db| deployments::delete_rebuilt_ids(db, &consumer)).await
+    }
+
+    async fn begin_change(&self, change: &Change) -> Result<i64, StoreError> {
+        let change = change.clone();
+        self.0
+            .change_durably("recording a change in the audit log", move |db| audit::begin(db, &change))
+            .await
+    }
+
+    async fn update_change(&self, id: i64, progress: &Progress) -> Result<bool, StoreError> {
+        let progress = progress.clone();
+        self.0.change_durably("updating the audit log", move |db| audit::update(db, id, &progress)).await
+    }
+
+    async fn request_stop(&self, id: i64, operator: &str) -> Result<(), StoreError> {
+        let operator = operator.to_owned();
+        self.0.change_durably("requesting a stop", move |db| audit::request_stop(db, id, &operator)).await
+    }
+
+    async fn changes(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+        self.0.read("reading the audit log", |db| audit::entries(db, filter, limit)).await
+    }
+
+    async fn add_discarded(&self, id: i64, messages: &[Discarded]) -> Result<(), StoreError> {
+        let messages = messages.to_vec();
+        let add = move |db: &mut Engine| {
+            messages.iter().try_for_each(|message| db.discards.put(&(id, message.number), message.clone()))
+        };
+        self.0.change_durably("recording discarded messages in the audit log", add).await
+    }
+
+    async fn withdraw_discarded(&self, id: i64, numbers: &[u64]) -> Result<(), StoreError> {
+        let numbers = numbers.to_vec();
+        let withdraw =
+            move |db: &mut Engine| numbers.iter().try_for_each(|number| db.discards.delete(&(id, *number)));
+        self.0.change_durably("updating the audit log", withdraw).await
+    }
+
+    async fn discarded(&self, id: i64, after: u64, limit: usize) -> Result<Vec<Discarded>, StoreError> {
+        self.0
+            .read("reading the audit log", |db| {
+                audit::discarded(db, id, after).take(limit).cloned().collect()
+            })
+            .await
     }
 }

@@ -1,62 +1,62 @@
-//! The record of deployments. Rebuilds are not modelled.
+//! The record of deployments, and the ids to rebuild.
 
-use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::deployment::{Deployment, DeploymentStore};
-use async_trait::async_trait;
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::deployment::Deployment;
 
 use crate::engine::Engine;
-use crate::store::Tables;
+use crate::error::Executed;
+use crate::failures::table;
+use crate::store::ModelStore;
 
-fn key_of(deployment: &Deployment) -> [String; 3] {
+pub(crate) fn key_of(deployment: &Deployment) -> [String; 3] {
     [deployment.consumer.clone(), deployment.broker.clone(), deployment.source.clone()]
 }
 
-#[async_trait]
-impl DeploymentStore for Tables {
-    async fn all(&self) -> Result<Vec<Deployment>, StoreError> {
-        self.0
-            .read("reading the deployments", |db| db.deployments.iter().map(|(_, row)| row.clone()).collect())
-            .await
-    }
+pub(crate) fn all(db: &Engine) -> Vec<Deployment> {
+    db.deployments.iter().map(|(_, row)| row.clone()).collect()
+}
 
-    async fn add(&self, deployment: &Deployment) -> Result<(), StoreError> {
-        let row = deployment.clone();
-        let add = move |db: &mut Engine| db.deployments.upsert(&key_of(&row), row.clone(), |_| ());
-        self.0.change_durably("recording a deployment", add).await
+pub(crate) async fn begin_rebuild(
+    store: &ModelStore,
+    consumer: &ConsumerName,
+    tables: &[String],
+    max_records: u64,
+) -> Result<u64, StoreError> {
+    const CALL: &str = "beginning a rebuild";
+    if let Some(table) = tables.first() {
+        return Err(StoreError::new(Fault::Schema, format!("{CALL} failed: table {table} does not exist")));
     }
+    let mut session = store.session().await?;
+    let name = consumer.clone();
+    let records = session.write(CALL, move |db| reset(db, &name)).await?;
+    if records > max_records {
+        let what =
+            format!("{consumer} has handled more messages than the {max_records} that its sources keep");
+        return Err(StoreError::new(Fault::Refused, what));
+    }
+    session.commit_durably(CALL).await.map(|()| records)
+}
 
-    async fn replace(&self, deployment: &Deployment) -> Result<(), StoreError> {
-        let row = deployment.clone();
-        let replace = move |db: &mut Engine| db.deployments.put(&key_of(&row), row.clone());
-        self.0.change_durably("recording a deployment", replace).await
+/// Deletes the consumer's state, turns its inbox records into ids to rebuild, and returns their number.
+fn reset(db: &mut Engine, consumer: &ConsumerName) -> Executed<u64> {
+    for id in db.failures.keys_where(|_, row| row.consumer == *consumer) {
+        table::delete_if(db, id, |_| true)?;
     }
+    db.keys.delete_where(|_, key| key.consumer == *consumer)?;
+    db.attempts.delete_where(|(name, _), _| name == consumer)?;
+    db.sequences.delete_where(|(name, _), _| name == consumer)?;
+    let records = db.records.keys_where(|(name, _), _| name == consumer);
+    for key in &records {
+        db.rebuilds.put(key, ())?;
+        db.records.delete(key)?;
+    }
+    Ok(records.len() as u64)
+}
 
-    async fn forget(&self, deployment: &Deployment) -> Result<(), StoreError> {
-        let key = key_of(deployment);
-        self.0
-            .change_durably("forgetting a deployment", move |db: &mut Engine| db.deployments.delete(&key))
-            .await
+pub(crate) fn delete_rebuilt_ids(db: &mut Engine, consumer: &ConsumerName) -> Executed<usize> {
+    let rebuilt = db.rebuilds.keys_where(|key, ()| key.0 == *consumer && db.records.contains(key));
+    for key in &rebuilt {
+        db.rebuilds.delete(key)?;
     }
-
-    async fn begin_rebuild(
-        &self,
-        _: &ConsumerName,
-        _: &[String],
-        _: u64,
-        _: &(dyn Fn(u64) + Sync),
-    ) -> Result<u64, StoreError> {
-        Err(StoreError::new(Fault::Schema, "the model has no tables of the application to rebuild"))
-    }
-
-    async fn is_rebuilding(&self, _: &ConsumerName) -> Result<bool, StoreError> {
-        self.0.read("looking for a rebuild", |_| false).await
-    }
-
-    async fn ids_to_rebuild(&self, _: &ConsumerName, _: &[&MessageId]) -> Result<Vec<String>, StoreError> {
-        Ok(Vec::new())
-    }
-
-    async fn delete_rebuilt_ids(&self, _: &ConsumerName) -> Result<usize, StoreError> {
-        Ok(0)
-    }
+    Ok(rebuilt.len())
 }

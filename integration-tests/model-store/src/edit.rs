@@ -112,9 +112,9 @@ fn age(db: &mut Engine, time: Duration) -> Executed {
     db.leases.update_all(|row| {
         (row.acquired_at, row.expires_at) = (row.acquired_at - time, row.expires_at - time)
     })?;
+    db.audit.update_all(|row| shift(&mut row.updated_at))?;
     db.retention.update_all(|row| {
-        let times =
-            [&mut row.behind_at, &mut row.caught_up_at, &mut row.prune_started_at, &mut row.pruned_through];
+        let times = [&mut row.caught_up_at, &mut row.prune_started_at, &mut row.pruned_through];
         times.into_iter().for_each(shift);
     })
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass};
+use aftercommit_inbox::audit::{AuditEntry, Discarded};
 use aftercommit_inbox::control::facts::RecordedLoss;
 use aftercommit_inbox::control::{Activity, Instance, Pause};
 use aftercommit_inbox::deployment::Deployment;
@@ -135,6 +136,12 @@ pub(crate) struct Engine {
     pub(crate) activity: Table<(String, String, i64), Activity>,
     /// By consumer, source, partition and first offset.
     pub(crate) losses: Table<([String; 3], i64), RecordedLoss>,
+    pub(crate) rebuilds: Table<MessageKey, ()>,
+    pub(crate) audit: Table<i64, AuditEntry>,
+    /// The sequence of the audit log's ids, which no rollback resets.
+    pub(crate) audit_ids: i64,
+    /// By change and number.
+    pub(crate) discards: Table<(i64, u64), Discarded>,
     pub(crate) transaction: Transaction,
     pub(crate) observer: Option<Box<dyn Fn(ClientId, Change) + Send + Sync>>,
     /// The connections that have released locks since the server last resumed their waiters.
@@ -162,6 +169,9 @@ impl Engine {
         visit(&mut self.instances);
         visit(&mut self.activity);
         visit(&mut self.losses);
+        visit(&mut self.rebuilds);
+        visit(&mut self.audit);
+        visit(&mut self.discards);
     }
 
     /// Starts an execution.

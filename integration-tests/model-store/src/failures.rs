@@ -2,10 +2,12 @@
 
 mod admin;
 mod auto_replays;
+mod blockage;
 mod blocking_rows;
 mod changes;
-mod keys;
+pub(crate) mod keys;
 mod leasing;
+mod moving;
 mod storing;
 mod successors;
 pub(crate) mod table;
@@ -22,10 +24,12 @@ mod triggers;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    AutoReplayStore, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, State, Totals,
+    Trigger, Unfinished,
 };
 use async_trait::async_trait;
 
+pub(crate) use self::blockage::blockages;
 use crate::engine::Engine;
 use crate::store::Tables;
 
@@ -50,10 +54,6 @@ fn totals(db: &Engine, consumer: &ConsumerName) -> Totals {
 
 #[async_trait]
 impl FailureStore for Tables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_tables().await
-    }
-
     async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError> {
         let (scope, records) = (scope.clone(), records.to_vec());
         self.0.change_durably("storing messages", move |db| storing::enqueue(db, &scope, &records)).await
@@ -97,7 +97,43 @@ impl FailureStore for Tables {
         self.0.read("counting stored messages", |db| totals(db, consumer)).await
     }
 
-    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
-        Some(self)
+    async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError> {
+        let all = self.0.read("counting blocked messages", blockages).await?;
+        Ok(all.into_iter().find(|it| it.consumer == scope.consumer.as_str() && it.source == scope.source))
+    }
+
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
+        auto_replays::unfinished(&self.0, scope, limit).await
+    }
+
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+        auto_replays::triggers(&self.0, scope).await
+    }
+
+    async fn pending_replays(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingReplay>, StoreError> {
+        auto_replays::pending_replays(&self.0, scope, triggers, from, limit).await
+    }
+
+    async fn replay(
+        &self,
+        scope: &Scope,
+        rows: &[PendingReplay],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError> {
+        auto_replays::replay(&self.0, scope, rows, request).await
+    }
+
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
+        auto_replays::remove_triggers(&self.0, rows).await
+    }
+
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
+        auto_replays::keep_changed_keys(&self.0, scope, rows).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld, VerifyingStore};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
 use aftercommit_inbox::{LeaseStore, StoreError};
 use async_trait::async_trait;
@@ -76,10 +76,6 @@ fn complete(db: &mut Engine, holder @ (key, token): &Holder) -> Executed<Result<
 
 #[async_trait]
 impl LeaseStore for ModelStore {
-    async fn check_leases(&self) -> Result<(), StoreError> {
-        self.check_tables().await
-    }
-
     async fn acquire_leases(
         &self,
         session: &mut ModelSession,
@@ -132,12 +128,14 @@ impl LeaseStore for ModelStore {
         }
         Ok(completed)
     }
-}
 
-#[async_trait]
-impl VerifyingStore for ModelStore {
-    async fn check_verifying(&self) -> Result<(), StoreError> {
-        self.check_tables().await
+    async fn complete_leases(&self, db: &mut Connection, keys: &[&LeaseKey]) -> Result<bool, StoreError> {
+        for key in keys {
+            if self.complete_lease(db, key).await?.is_err() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn verify_records(

@@ -8,13 +8,12 @@
 //!
 //! # Differences from PostgreSQL
 //! - A statement that has waited for a lock keeps its locks and its timestamp, and runs again on the latest rows.
-//! - Every commit is durable, and there are no standbys, privileges, migrations, outbox or audit log.
-//! - Of the facts for operators, only losses are kept.
-//! - Deployments are recorded, but no consumer can be rebuilt.
-//! - Business writes take no locks.
+//! - Every commit is durable, and there are no standbys, privileges, migrations or outbox.
+//! - Business writes take no locks, and belong to no table that a rebuild could empty.
 //! - Round trips that neither read nor lock rows, such as PREPARE, are left out.
 
 mod admin;
+mod audit;
 mod connection;
 mod control;
 mod counters;

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::retention::{ProgressReport, ProgressStore, Recorded, SourceProgress};
-use async_trait::async_trait;
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{ProgressReport, Recorded, SourceProgress};
 use time::OffsetDateTime;
 
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{RetentionRow, SourceKey, SourceRow};
-use crate::store::Tables;
 
 fn source_key(consumer: &ConsumerName, broker: &str, source: &str) -> SourceKey {
     SourceKey { consumer: consumer.clone(), source: source.to_owned(), broker: broker.to_owned() }
@@ -37,10 +35,8 @@ pub(crate) fn sources(db: &Engine, consumer: &ConsumerName) -> Vec<SourceProgres
 
 /// Serialises a consumer's changes.
 fn lock(db: &mut Engine, consumer: &ConsumerName, archives: Option<bool>) -> Executed {
-    let now = db.now();
-    db.retention.upsert(consumer, RetentionRow::default(), |row| {
-        (row.archives, row.behind_at) = (archives.unwrap_or(row.archives), Some(now));
-    })
+    db.retention
+        .upsert(consumer, RetentionRow::default(), |row| row.archives = archives.unwrap_or(row.archives))
 }
 
 fn summarise(db: &mut Engine, consumer: &ConsumerName) -> Executed<Vec<SourceProgress>> {
@@ -61,7 +57,7 @@ fn passed_expiry(rows: &[&SourceRow], consumed_through: Option<OffsetDateTime>) 
     rows.iter().map(|row| row.expires_at).filter(is_passed).max()
 }
 
-fn record(db: &mut Engine, report: &ProgressReport) -> Executed<Recorded> {
+pub(crate) fn record(db: &mut Engine, report: &ProgressReport) -> Executed<Recorded> {
     let &ProgressReport { ref consumer, retention, delivered_through, consumed_through, .. } = report;
     lock(db, consumer, retention.map(|_| report.archives))?;
     let own = (source_key(consumer, &report.broker, &report.source), report.instance.clone());
@@ -88,32 +84,9 @@ fn record(db: &mut Engine, report: &ProgressReport) -> Executed<Recorded> {
     Ok(Recorded::new(now, sources, may_prune))
 }
 
-#[async_trait]
-impl ProgressStore for Tables {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_tables().await
-    }
-
-    async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
-        let report = report.clone();
-        self.0
-            .session()
-            .await?
-            .autocommit("recording the source's progress", move |db| record(db, &report))
-            .await
-    }
-
-    async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
-        self.0.read("reading the sources' progress", |db| sources(db, consumer)).await
-    }
-
-    async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError> {
-        let source = source_key(consumer, broker, source);
-        let forget = move |db: &mut Engine| {
-            lock(db, &source.consumer, None)?;
-            db.sources.delete_where(|(key, _), _| *key == source)?;
-            summarise(db, &source.consumer).map(drop)
-        };
-        self.0.change_durably("forgetting a source", forget).await
-    }
+pub(crate) fn forget(db: &mut Engine, consumer: &ConsumerName, broker: &str, source: &str) -> Executed {
+    let source = source_key(consumer, broker, source);
+    lock(db, consumer, None)?;
+    db.sources.delete_where(|(key, _), _| *key == source)?;
+    summarise(db, consumer).map(drop)
 }

@@ -2,35 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::{RetentionStore, StoreError};
 use async_trait::async_trait;
-use time::OffsetDateTime;
 
 use crate::engine::Engine;
 use crate::error::Executed;
+use crate::progress;
 use crate::rows::{MessageKey, RetentionRow};
 use crate::store::ModelStore;
 
 /// The maximum number of rows that one transaction deletes.
 const BATCH: usize = 1000;
-
-fn record_report(db: &mut Engine, report: &Report) -> Executed<Option<OffsetDateTime>> {
-    let (now, quiet_since, due_since) = (db.now(), db.ago(report.quiet), db.ago(report.interval));
-    db.retention.upsert(&report.consumer, RetentionRow::default(), |row| {
-        (row.retention, row.archives) = (Some(report.retention), report.archives);
-        if report.is_behind || row.behind_at.is_none() {
-            row.behind_at = Some(now);
-        } else if row.behind_at <= Some(quiet_since) {
-            row.caught_up_at = Some(now);
-            if row.prune_started_at <= Some(due_since) {
-                row.prune_started_at = Some(now);
-                return Some(now);
-            }
-        }
-        None
-    })
-}
 
 fn expired_records(db: &Engine, prune: &Prune) -> Vec<MessageKey> {
     let waiting = db.failures.iter().filter(|(_, row)| row.is_waiting());
@@ -68,13 +52,30 @@ fn prune_attempts(db: &mut Engine, prune: &Prune) -> Executed<u64> {
 
 #[async_trait]
 impl RetentionStore for ModelStore {
-    async fn check_retention(&self) -> Result<(), StoreError> {
-        self.check_tables().await
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        let report = report.clone();
+        self.session()
+            .await?
+            .autocommit("recording the source's progress", move |db| progress::record(db, &report))
+            .await
     }
 
-    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-        let report = report.clone();
-        self.change("updating the retention state", move |db| record_report(db, &report)).await
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        self.read("reading the sources' progress", |db| progress::sources(db, consumer)).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        let consumer = consumer.clone();
+        let [broker, source] = [broker, source].map(str::to_owned);
+        self.change_durably("forgetting a source", move |db| {
+            progress::forget(db, &consumer, &broker, &source)
+        })
+        .await
     }
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {

@@ -125,7 +125,6 @@ impl KeyRow {
 pub(crate) struct RetentionRow {
     pub(crate) retention: Option<Duration>,
     pub(crate) archives: bool,
-    pub(crate) behind_at: Option<OffsetDateTime>,
     pub(crate) caught_up_at: Option<OffsetDateTime>,
     pub(crate) prune_started_at: Option<OffsetDateTime>,
     pub(crate) pruned_through: Option<OffsetDateTime>,

@@ -7,7 +7,6 @@ use aftercommit_core::{ConsumerName, Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::store::SharedState;
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -141,6 +140,13 @@ impl InboxStore for ModelStore {
         self.pool_size.saturating_sub(2).max(1)
     }
 
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.check_tables().await
+    }
+
+    /// There is no outbox.
+    fn wake_relays(&self) {}
+
     async fn check(&self) -> Result<(), StoreError> {
         self.check_tables().await
     }
@@ -159,20 +165,16 @@ impl InboxStore for ModelStore {
         self.shared.clone()
     }
 
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        Some(Arc::new(Tables(self.clone())))
+    fn failure_store(&self) -> Arc<dyn FailureStore> {
+        Arc::new(Tables(self.clone()))
     }
 
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
-        Some(Arc::new(Tables(self.clone())))
+    fn failure_admin(&self) -> Arc<dyn FailureAdmin> {
+        Arc::new(Tables(self.clone()))
     }
 
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
-        Some(Arc::new(Tables(self.clone())))
-    }
-
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        Some(Arc::new(Tables(self.clone())))
+    fn consumer_control(&self) -> Arc<dyn ConsumerControl> {
+        Arc::new(Tables(self.clone()))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
@@ -184,5 +186,5 @@ impl InboxStore for ModelStore {
     }
 }
 
-/// Implements the optional stores, whose method names would be ambiguous on [`ModelStore`].
+/// Implements the stores, whose method names would be ambiguous on [`ModelStore`].
 pub(crate) struct Tables(pub(crate) ModelStore);

@@ -79,6 +79,9 @@ impl Session for ModelSession {
         }
     }
 
+    /// A handler's COMMIT is refused in a batch, so none can affect another message.
+    fn before_handler(&mut self, _: &MessageId) {}
+
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         if self.connection.is_in_batch {
             return Ok(());
@@ -184,6 +187,11 @@ impl Session for ModelSession {
         .await
     }
 
+    /// A conflict aborts the transaction, but does not roll it back.
+    fn had_conflict(&self) -> bool {
+        false
+    }
+
     async fn has_records(
         &mut self,
         consumer: &ConsumerName,
@@ -267,8 +275,8 @@ impl Session for ModelSession {
         self.autocommit("clearing attempt counters", move |db| counters::reset(db, &key)).await
     }
 
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        Some(self)
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self
     }
 
     fn expires_at(&self) -> Option<std::time::Instant> {

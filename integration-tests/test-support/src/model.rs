@@ -260,7 +260,7 @@ impl InboxSandbox<ModelStore> for Sandbox {
     }
 
     async fn dead_letters(&self) -> Result<Vec<Message>, BoxError> {
-        let admin = self.database.connect(1).failure_admin().unwrap();
+        let admin = self.database.connect(1).failure_admin();
         let found = admin.search(&Query::default(), None, usize::MAX).await?;
         let rows = Vec::from_iter(found.iter().map(|cursor| cursor.row));
         Ok(admin.details(&rows).await?.into_iter().map(marked).collect())

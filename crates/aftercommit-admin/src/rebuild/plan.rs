@@ -18,7 +18,7 @@ impl Plan {
         broker: &dyn Broker,
         rebuild: &Rebuild,
     ) -> Result<Self, RebuildError> {
-        let mut records = admin.deployment_store()?.all().await?;
+        let mut records = admin.control.deployments().await?;
         records.retain(|record| record.consumer == rebuild.consumer.as_str() && record.has_run());
         if rebuild.tables.is_empty() {
             return Err(refused(

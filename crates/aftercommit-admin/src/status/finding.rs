@@ -60,8 +60,6 @@ pub enum Kind {
     DeadLettersAtBroker,
     /// The relay has given up on events. The value is their number.
     OutboxEventsFailed,
-    /// A relay cannot count or publish scheduled events.
-    ScheduledEventsInaccessible,
     /// A source's backlog is large or old. The value is the lag.
     ConsumerLagHigh,
     /// Many messages wait in the database. The value is their number.
@@ -109,7 +107,6 @@ impl Kind {
             Self::DeadLetters => ("dead_letters", Warning),
             Self::DeadLettersAtBroker => ("dead_letters_at_broker", Warning),
             Self::OutboxEventsFailed => ("outbox_events_failed", Warning),
-            Self::ScheduledEventsInaccessible => ("scheduled_events_inaccessible", Warning),
             Self::ConsumerLagHigh => ("consumer_lag_high", Warning),
             Self::ManyMessagesWaiting => ("many_messages_waiting", Warning),
             Self::MessagesBlocked => ("messages_blocked", Warning),
@@ -191,8 +188,8 @@ impl Finding {
             "the status of the {} is incomplete",
             if side == Side::Inbox { "inbox" } else { "outbox" }
         );
-        let fix = "fix the cause named; if tables are missing although the schema and prefix are right, create them";
-        Self { side, ..Self::of_outbox(Kind::Unknown, what, fix) }.detail(reason).command("migrate", &[])
+        let fix = "fix the cause named; `aftercommit doctor` checks the tables and the privileges";
+        Self { side, ..Self::of_outbox(Kind::Unknown, what, fix) }.detail(reason)
     }
 
     pub(super) fn source(self, source: &str) -> Self {

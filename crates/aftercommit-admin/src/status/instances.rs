@@ -148,7 +148,6 @@ impl Subscription<'_> {
         Some(finding.observed(self.condition(ConditionKind::CopyRefused)?))
     }
 
-    /// It follows the heartbeat's state, which earlier releases record too.
     fn not_ready(&self) -> Option<Finding> {
         let is_open = |it: &Instance| it.state == InstanceState::CircuitOpen;
         let instance = self.running.iter().find(|it| is_open(it) || it.state == InstanceState::NotReady)?;

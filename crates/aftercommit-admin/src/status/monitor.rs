@@ -10,7 +10,6 @@ use aftercommit_inbox::control::facts::Unreadable;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-use super::store::facts;
 use super::{Backlogs, Finding, Kind, Side, Status};
 
 /// Well below a scrape's timeout, so that a slow database does not hide the other metrics.
@@ -47,10 +46,8 @@ pub struct Monitor {
 }
 
 struct Evaluator {
-    control: Option<Arc<dyn ConsumerControl>>,
+    control: Arc<dyn ConsumerControl>,
     sides: Vec<Side>,
-    /// The sides whose facts the process is not yet known to be able to record.
-    unchecked: Vec<Side>,
     due: Instant,
     backlogs: Backlogs,
     count_due: Instant,
@@ -60,21 +57,16 @@ struct Evaluator {
 
 impl Monitor {
     /// Creates the monitor of a process that runs consumers ([`Side::Inbox`]), a relay ([`Side::Outbox`]) or both. It reports the other
-    /// side too if the role can read it, but a missing privilege is a finding only on these `sides`.
+    /// side too, but a table that cannot be read is a finding only on these `sides`.
     #[must_use]
     pub fn new(store: &impl InboxStore, sides: impl IntoIterator<Item = Side>) -> Self {
-        Self::on(store.consumer_control(), Vec::from_iter(sides))
-    }
-
-    fn on(control: Option<Arc<dyn ConsumerControl>>, sides: Vec<Side>) -> Self {
-        let (unchecked, due, backlogs) = (sides.clone(), Instant::now(), Backlogs::default());
+        let now = Instant::now();
         let evaluator = Evaluator {
-            control,
-            sides,
-            unchecked,
-            due,
-            backlogs,
-            count_due: due,
+            control: store.consumer_control(),
+            sides: sides.into_iter().collect(),
+            due: now,
+            backlogs: Backlogs::default(),
+            count_due: now,
             count_took: Duration::ZERO,
             logged: Vec::new(),
         };
@@ -110,10 +102,10 @@ impl Monitor {
 
 impl Evaluator {
     async fn evaluate(&mut self) -> Result<Status, StoreError> {
-        let (facts, began) = (facts(self.control.as_deref())?, Instant::now());
-        let counted = if began >= self.count_due { Some(facts.backlogs().await) } else { None };
+        let began = Instant::now();
+        let counted = if began >= self.count_due { Some(self.control.backlogs().await) } else { None };
         let took = began.elapsed();
-        let reports = facts.reports().await?;
+        let reports = self.control.reports().await?;
         if let Some(counted) = counted {
             // The database is available, so a count that timed out must not hide the other findings.
             self.backlogs = counted.unwrap_or_else(|error| uncounted(&chain(&error)));
@@ -123,12 +115,6 @@ impl Evaluator {
         }
         let mut status = Status::of(&reports, &self.backlogs);
         status.findings.retain(|it| it.kind != Kind::Unknown || self.sides.contains(&it.side));
-        for side in std::mem::take(&mut self.unchecked) {
-            if let Err(error) = facts.check(side).await {
-                self.unchecked.push(side);
-                status.findings.push(Finding::unknown(side, &chain(&error)));
-            }
-        }
         Ok(status)
     }
 
@@ -145,8 +131,9 @@ impl Evaluator {
 }
 
 fn uncounted(reason: &str) -> Backlogs {
-    let (mut backlogs, unreadable) = (Backlogs::default(), |side| Unreadable::new(side, reason.to_owned()));
-    (backlogs.stored, backlogs.events) = (Err(unreadable(Side::Inbox)), Err(unreadable(Side::Outbox)));
+    let mut backlogs = Backlogs::default();
+    backlogs.stored = Err(Unreadable::new(Side::Inbox, reason.to_owned()));
+    backlogs.events = Err(Unreadable::new(Side::Outbox, reason.to_owned()));
     backlogs
 }
 
@@ -158,12 +145,17 @@ impl std::fmt::Debug for Monitor {
 
 #[cfg(test)]
 mod tests {
+    use aftercommit_sql::SqliteInbox;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn failing_or_unresponsive_database_keeps_the_last_status_for_a_limited_time() {
+        let store = SqliteInbox::new(sqlx::SqlitePool::connect_lazy("sqlite::memory:").unwrap());
+        store.pool().close().await;
         for is_unresponsive in [false, true] {
-            let (monitor, began) = (Monitor::on(None, vec![Side::Inbox]), Instant::now());
+            let monitor = Monitor::new(&store, [Side::Inbox]);
+            let began = Instant::now();
             monitor.latest.send_replace(Some((began, Status::default())));
             let _running = is_unresponsive.then(|| monitor.evaluator.try_lock().unwrap());
             assert_eq!(monitor.status().await, Status::default());

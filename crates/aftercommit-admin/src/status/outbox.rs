@@ -29,12 +29,6 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
             "is not ready",
             "fix the cause named; an outage needs no restart",
         ),
-        observed(
-            ConditionKind::ScheduledInaccessible,
-            Kind::ScheduledEventsInaccessible,
-            "cannot publish scheduled events",
-            "grant it the privileges on outbox_scheduled, or end the transaction that locks that table",
-        ),
         delayed(events, reports.now),
         failed(events),
     ];

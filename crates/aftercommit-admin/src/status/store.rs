@@ -1,56 +1,45 @@
 //! Reads the facts, and ends the findings that only an operator can end.
 
-use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::control::facts::{FactStore, RecordedLoss};
+use aftercommit_core::StoreError;
+use aftercommit_inbox::control::facts::RecordedLoss;
 
-use super::fallback::{self, UNSUPPORTED};
 use super::{Backlogs, Reports, Status};
-use crate::{Admin, Recording};
-
-pub(super) fn facts(control: Option<&dyn ConsumerControl>) -> Result<&dyn FactStore, StoreError> {
-    control.and_then(ConsumerControl::facts).ok_or_else(|| StoreError::new(Fault::Schema, UNSUPPORTED))
-}
+use crate::{Admin, Recording, Role};
 
 impl Admin {
     /// Returns what needs attention. It reads every stored message and unpublished event.
     ///
     /// # Errors
-    /// [`StoreError`] if the database is unavailable. A table that cannot be read is a finding.
+    /// As [`check`](Self::check) for a reader, or if the database is unavailable. A table that cannot be read later is a finding.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn status(&self) -> Result<Status, StoreError> {
+        self.check(Role::Reader).await?;
         let backlogs = self.backlogs().await?;
         Ok(Status::of(&self.reports().await?, &backlogs))
     }
 
-    /// As [`FactStore::reports`].
+    /// As [`ConsumerControl::reports`](aftercommit_inbox::control::ConsumerControl::reports).
     ///
     /// # Errors
-    /// As [`status`](Self::status).
+    /// [`StoreError`] if the database is unavailable.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn reports(&self) -> Result<Reports, StoreError> {
-        match self.control.facts() {
-            Some(facts) => facts.reports().await,
-            None => fallback::reports(self).await,
-        }
+        self.control.reports().await
     }
 
-    /// As [`FactStore::backlogs`].
+    /// As [`ConsumerControl::backlogs`](aftercommit_inbox::control::ConsumerControl::backlogs).
     ///
     /// # Errors
-    /// As [`status`](Self::status).
+    /// [`StoreError`] if the database is unavailable.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn backlogs(&self) -> Result<Backlogs, StoreError> {
-        match self.control.facts() {
-            Some(facts) => facts.backlogs().await,
-            None => fallback::backlogs(self).await,
-        }
+        self.control.backlogs().await
     }
 
     /// Acknowledges exactly these [losses](Reports::losses), and completes the recording. One that has grown since stays.
@@ -62,7 +51,7 @@ impl Admin {
     /// As [`Recording::run`]. The change is atomic.
     pub async fn acknowledge(&self, losses: &[RecordedLoss], recording: Recording) -> Result<(), StoreError> {
         let count = |()| recording.set_changed(losses.len() as u64);
-        recording.run(async { facts(Some(&*self.control))?.delete_losses(losses).await.map(count) }).await
+        recording.run(async { self.control.delete_losses(losses).await.map(count) }).await
     }
 
     /// Forgets the relays that are not running, completes the recording, and returns their number.
@@ -74,6 +63,6 @@ impl Admin {
     /// As [`Recording::run`]. The change is atomic.
     pub async fn forget_relays(&self, recording: Recording) -> Result<u64, StoreError> {
         let count = |relays: &u64| recording.set_changed(*relays);
-        recording.run(async { facts(Some(&*self.control))?.forget_relays().await.inspect(count) }).await
+        recording.run(async { self.control.forget_relays().await.inspect(count) }).await
     }
 }

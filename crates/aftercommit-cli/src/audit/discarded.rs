@@ -1,6 +1,7 @@
 //! `audit --change`.
 
-use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog, Discarded, Status};
+use aftercommit::inbox::audit::{AuditEntry, AuditFilter, Discarded, Status};
+use aftercommit::inbox::control::ConsumerControl;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 
@@ -9,10 +10,15 @@ use crate::inbox::error::failed;
 use crate::table::{aligned, or_dash, printable};
 use crate::{exit, output};
 
-pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> Result<u8, CommandError> {
+pub(super) async fn list(
+    control: &dyn ConsumerControl,
+    change: i64,
+    args: &AuditArgs,
+) -> Result<u8, CommandError> {
     let mut filter = AuditFilter::default();
     filter.through = Some(change);
-    let Some(entry) = log.list(&filter, 1).await.map_err(failed)?.pop().filter(|it| it.id == change) else {
+    let Some(entry) = control.changes(&filter, 1).await.map_err(failed)?.pop().filter(|it| it.id == change)
+    else {
         let (missing, advice) =
             (format!("change {change} not found"), "`aftercommit audit` lists the numbers");
         output::err(format!("{missing}; {advice}"));
@@ -23,7 +29,8 @@ pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> R
     };
     // One more shows whether there is another page.
     let after = args.after.unwrap_or(0);
-    let mut messages = log.discarded(change, after, args.limit.saturating_add(1)).await.map_err(failed)?;
+    let mut messages =
+        control.discarded(change, after, args.limit.saturating_add(1)).await.map_err(failed)?;
     let has_more = messages.len() > args.limit;
     messages.truncate(args.limit);
     let next = has_more.then(|| messages.last().map_or(after, |last| last.number));

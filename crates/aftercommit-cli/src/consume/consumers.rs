@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit::core::{BoxFuture, Order};
-use aftercommit::inbox::lease::VerifyingStore;
-use aftercommit::inbox::{Counts, InboxStore, RetentionStore};
+use aftercommit::inbox::{Counts, InboxStore, LeaseStore};
 use aftercommit::program::{ConsumerFactory, Program};
 use aftercommit::{Broker, Consumer, Health, Message, Running, Service, ServiceError, Subscription};
 use aftercommit_diagnostics::command::CommandError;
@@ -26,12 +25,9 @@ use crate::startup::to_service_error;
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A store that can run every kind of config file.
-pub(super) trait Store:
-    StatementStore + MirrorDatabase + VerifyingStore + RetentionStore + Clone
-{
-}
+pub(super) trait Store: StatementStore + MirrorDatabase + LeaseStore + Clone {}
 
-impl<S: StatementStore + MirrorDatabase + VerifyingStore + RetentionStore + Clone> Store for S {}
+impl<S: StatementStore + MirrorDatabase + LeaseStore + Clone> Store for S {}
 
 pub(super) struct FileConsumers {
     pub(super) file: ConsumerFile,
@@ -118,11 +114,7 @@ impl FileConsumers {
     }
 
     /// Applies the file's general settings to the consumer of these subscriptions.
-    fn configure<S: InboxStore + RetentionStore>(
-        &self,
-        consumer: Consumer<S>,
-        subscriptions: &[Subscription],
-    ) -> Consumer<S> {
+    fn configure<S: InboxStore>(&self, consumer: Consumer<S>, subscriptions: &[Subscription]) -> Consumer<S> {
         let config = &self.file.config;
         let memory = DEFAULT_MEMORY_BUDGET / config.subscriptions.len() * subscriptions.len();
         let mut consumer =

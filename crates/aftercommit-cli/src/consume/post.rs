@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use aftercommit::core::ConsumerName;
 use aftercommit::http::Endpoint;
-use aftercommit::inbox::InboxStore;
-use aftercommit::inbox::lease::VerifyingStore;
+use aftercommit::inbox::{InboxStore, LeaseStore};
 use aftercommit::{Consumer, Failure, Handled, Lease, LeaseHandler, Message, ServiceHandle};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, install_mapping};
@@ -33,7 +32,7 @@ impl Posts {
     }
 
     /// The service's relay is woken after each message, because the application may have appended events.
-    pub(super) fn consumer<S: VerifyingStore>(
+    pub(super) fn consumer<S: LeaseStore>(
         &self,
         store: S,
         name: &ConsumerName,

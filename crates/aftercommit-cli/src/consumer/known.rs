@@ -56,7 +56,7 @@ pub(crate) async fn require(admin: &Admin, name: &str) -> Result<(), CommandErro
     unknown(admin, name).await.map_err(failed)?.map_or(Ok(()), |what| Err(CommandError::Usage(what)))
 }
 
-/// Like [`require`], for a command that continues. It fails only if it is stopped, because the role may not read every table.
+/// Like [`require`], for a command that continues. It fails only if it is stopped, and leaves other errors to that command.
 pub(crate) async fn warn(
     admin: &Admin,
     name: Option<&str>,

@@ -16,7 +16,7 @@ pub(super) async fn attach(
     if target.database_url()?.is_none() {
         return Ok(None);
     }
-    let database = target.open_database(Purpose::Operator).await?;
+    let (database, _) = target.open_database(Purpose::Operator).await?;
     let attached: Result<(), CommandError> =
         with_store!(&database, |store| target.wait_for_database(checked(letters, store.clone())).await);
     if let Err(error) = attached {

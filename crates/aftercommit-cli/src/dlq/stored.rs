@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use aftercommit::Subscription;
-use aftercommit::admin::Operation;
+use aftercommit::admin::{Operation, Role};
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::inbox::failures::State;
 use aftercommit_diagnostics::command::CommandError;
@@ -64,7 +64,9 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
     let open = Database::open_for(Purpose::Operator, &url, &store, LABEL);
     let database = unless_stopped(stop, "the database", open).await?;
     let code = async {
-        let (admin, mut total) = (database.admin()?, Total::new("moved", "moved", args.json));
+        let admin =
+            unless_stopped(stop, "the database", database.admin_for(Role::Operator, store_failed)).await?;
+        let mut total = Total::new("moved", "moved", args.json);
         known::warn(&admin, Some(consumer), stop).await?;
         let recording = audit::record(&admin, &Operation::Move(consumer, source, &to), false, stop).await?;
         let moved = async {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit::admin::Admin;
+use aftercommit::admin::{Admin, Role};
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::deployment::Deployment;
 use aftercommit::inbox::failures::{Query, State};
@@ -24,6 +24,8 @@ pub(super) struct Target<'a> {
     pub(super) args: &'a LettersArgs,
     pub(super) stop: &'a CancellationToken,
     pub(super) is_database: bool,
+    /// What the command needs in the database.
+    role: Role,
     config: Option<Config>,
     /// Without [its own config file](Self::own_config), the recorded subscriptions that the options select.
     recorded: Vec<Deployment>,
@@ -32,10 +34,11 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     pub(super) async fn new(
         args: &'a LettersArgs,
+        role: Role,
         stop: &'a CancellationToken,
     ) -> Result<Self, CommandError> {
         let config = args.connection.load()?;
-        let mut target = Self { args, stop, is_database: false, config, recorded: Vec::new() };
+        let mut target = Self { args, stop, is_database: false, role, config, recorded: Vec::new() };
         if target.own_config().is_none()
             && let Ok(Some(url)) = target.database_url()
         {
@@ -119,12 +122,13 @@ impl<'a> Target<'a> {
         database_url(self.args.connection.database.as_deref(), self.config.as_ref())
     }
 
-    pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CommandError> {
+    pub(super) async fn open_database(&self, purpose: Purpose) -> Result<(Database, Admin), CommandError> {
         let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
         let store = self.args.store.with_config(self.config.as_ref());
         let database = self.wait_for_database(Database::open_for(purpose, &url, &store, LABEL)).await?;
-        known::warn(&database.admin()?, self.consumer(), self.stop).await?;
-        Ok(database)
+        let admin = self.wait_for_database(database.admin_for(self.role, super::store_failed)).await?;
+        known::warn(&admin, self.consumer(), self.stop).await?;
+        Ok((database, admin))
     }
 
     /// Opens the database for one operation.
@@ -133,8 +137,8 @@ impl<'a> Target<'a> {
         purpose: Purpose,
         operation: impl AsyncFnOnce(Admin) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let database = self.open_database(purpose).await?;
-        let done = async { operation(database.admin()?).await }.await;
+        let (database, admin) = self.open_database(purpose).await?;
+        let done = operation(admin).await;
         database.close().await;
         done
     }

@@ -7,7 +7,7 @@ use aftercommit_diagnostics::command::CommandError;
 use super::Subject;
 use crate::consume;
 use crate::consumer::known;
-use crate::database::{Database, DatabaseLabel, Purpose, with_store};
+use crate::database::{Database, DatabaseLabel, Purpose};
 
 pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CommandError> {
     let Subject { store, config, .. } = subject;
@@ -39,14 +39,12 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
 }
 
 async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>, CommandError> {
-    let (admin, mut uses) = (database.admin()?, Uses::default());
+    let admin = database.admin()?;
+    let mut uses = Uses::default();
     // Only a named consumer is known to start with this role.
     if subject.is_named {
         uses.subscriptions = &subject.subscriptions;
-        let is_recorded = subject.recorded_retentions.iter().any(Option::is_some);
-        uses.retention = subject.retention.is_some() || subject.derives_retention() || is_recorded;
     }
-    uses.skips_outbox = subject.config.as_ref().is_some_and(|config| !config.has_relay);
     uses.may_be_operator = subject.may_be_operator;
     let mut findings =
         admin.inbox().diagnose().await.map_err(CommandError::context("failed to check the database"))?;
@@ -61,18 +59,6 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
         known::warn(&admin, Some(named.consumer.as_str()), &Default::default()).await?;
     }
     findings.extend(admin.check_tables(uses).await);
-    if subject.config.as_ref().is_some_and(|config| !config.mirrors.is_empty())
-        && let Err(error) = with_store!(database, |store| store.mirror_table().await)
-    {
-        let (place, what) = ("the mirror's state", error.to_string());
-        findings.push(if error.is_retryable() {
-            return Err(CommandError::context("failed to check the database")(error));
-        } else if subject.may_be_operator && !admin.can_consume().await {
-            Finding::unchecked(place, what, OTHER_ROLE_FIX)
-        } else {
-            Finding::refuse(place, what, "run `aftercommit migrate`, or grant those privileges")
-        });
-    }
     Ok(findings)
 }
 

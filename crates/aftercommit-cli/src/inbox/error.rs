@@ -5,7 +5,7 @@ use aftercommit_diagnostics::command::CommandError;
 
 use crate::database::DatabaseLabel;
 
-pub(crate) const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
+pub(crate) const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates the tables";
 pub(crate) const LABEL: DatabaseLabel =
     DatabaseLabel { name: "the consumer's database", advice: TABLES_ADVICE };
 

@@ -17,9 +17,8 @@ pub(super) async fn run(
     admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
-    let (store, consumer) =
-        (admin.progress(), ConsumerName::new(args.records.consumer().unwrap_or_default())?);
-    let sources = store.sources(&consumer).await.map_err(failed)?;
+    let consumer = ConsumerName::new(args.records.consumer().unwrap_or_default())?;
+    let sources = admin.inbox().progress(&consumer).await.map_err(failed)?;
     let [name, source] = [consumer.as_str(), &args.source].map(printable);
     // After a move to another broker, the same name is both retired and in use.
     let mut selected = Vec::from_iter(sources.iter().filter(|it| it.source == args.source));
@@ -52,35 +51,14 @@ pub(super) async fn run(
         audit::record(admin, &Operation::Forget(consumer.as_str(), &args.source), false, stop).await?;
     let forget = async {
         for it in &selected {
-            store.forget(&consumer, &it.broker, &it.source).await.map_err(failed)?;
+            admin.inbox().forget_progress(&consumer, &it.broker, &it.source).await.map_err(failed)?;
             recording.add_changed(1);
         }
-        if let Some(facts) = admin.control().facts().filter(|_| has_heartbeats && (args.force || !is_in_use))
-        {
-            match facts.forget_source(&consumer, &args.source).await {
-                // Pruning does not depend on it, and a role may have only the privileges for that.
-                Err(error) if !error.is_retryable() && !selected.is_empty() => {
-                    output::err(format!(
-                        "`aftercommit status` will still report this source: {}",
-                        failed(error)
-                    ));
-                }
-                result => result.map_err(failed)?,
-            }
+        if has_heartbeats && (args.force || !is_in_use) {
+            admin.control().forget_source(&consumer, &args.source).await.map_err(failed)?;
         }
-        if let Some(deployments) = admin.control().deployments() {
-            for record in &records {
-                match deployments.forget(record).await {
-                    // A role that an earlier release's grants allow to forget must still succeed.
-                    Err(error) if !error.is_retryable() && !selected.is_empty() => {
-                        output::err(format!(
-                            "`aftercommit doctor` will still check this source: {}",
-                            failed(error)
-                        ));
-                    }
-                    result => result.map_err(failed)?,
-                }
-            }
+        for record in &records {
+            admin.control().forget_deployment(record).await.map_err(failed)?;
         }
         Ok::<_, CommandError>(())
     };

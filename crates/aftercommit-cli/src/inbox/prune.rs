@@ -136,9 +136,6 @@ impl Job<'_> {
             || "its broker".to_owned(),
             |slowest| format!("source {}", printable(&slowest.source)),
         );
-        if let (Some(error), None) = (&self.summary.sources_error, caught_up_at) {
-            return Some(format!("its progress is unknown: {}", printable(error)));
-        }
         Some(match (retention, to_the_second(caught_up_at)) {
             (Some(retention), _) if retention > self.args.older_than => {
                 format!("its retention is {}", format_duration(retention))

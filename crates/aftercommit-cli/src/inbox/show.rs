@@ -1,7 +1,6 @@
 //! `inbox show`.
 
 use aftercommit::admin::Admin;
-use aftercommit::core::Fault;
 use aftercommit::inbox::admin::{InboxEntry, State};
 use aftercommit::inbox::failures;
 use aftercommit::inbox::failures::admin::Detail;
@@ -21,45 +20,21 @@ pub(super) async fn run(
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
     let (consumer, id) = (args.records.consumer(), args.id());
-    let stored = async {
-        match admin.failures().exists().await {
-            Ok(true) => admin.stored_messages(consumer, id).await.map(|rows| (Some(rows), None)),
-            Ok(false) => Ok((None, None)),
-            Err(error) if error.fault() == Fault::Schema => Ok((None, Some(error.to_string()))),
-            Err(error) => Err(error),
-        }
-    };
     // In this order, so that a message that is handled in between is found.
-    let (rows, stored_error) = read(stop, stored).await?;
+    let rows = read(stop, admin.stored_messages(consumer, id)).await?;
     let entries = read(stop, admin.inbox_entries(consumer, id)).await?;
-    if let Some(error) = &stored_error {
-        output::err(format!(
-            "it is unknown whether the message is stored as a retry or dead letter: {}",
-            printable(error)
-        ));
-    }
-    let has_read_rows = rows.is_some();
-    let messages = combine(entries, rows.unwrap_or_default(), args.id());
+    let messages = combine(entries, rows, args.id());
     if messages.is_empty() {
         const NOT_FOUND: &str = "message not found in the inbox";
-        let unread = if has_read_rows {
-            ""
-        } else {
-            "; inbox_failures is missing or not readable, and was not searched"
-        };
-        let causes = format!(
-            "it was not handled yet, was discarded (`aftercommit audit --id ID`) or pruned (`aftercommit inbox stats`), or is an old dead letter at the broker (`aftercommit dlq show`){unread}"
-        );
+        let causes = "it was not handled yet, was discarded (`aftercommit audit --id ID`) or pruned (`aftercommit inbox stats`), or is an old dead letter at the broker (`aftercommit dlq show`)";
         output::err(format!("{NOT_FOUND}: {causes}"));
         if args.records.json {
-            output::out(exit::error_object(NOT_FOUND, Some(&causes), exit::FAILED));
+            output::out(exit::error_object(NOT_FOUND, Some(causes), exit::FAILED));
         }
         return Ok(exit::FAILED);
     }
     if args.records.json {
-        output::out(
-            json!({ "messages": Value::from_iter(messages.iter().map(object)), "storedError": stored_error }),
-        );
+        output::out(json!({ "messages": Value::from_iter(messages.iter().map(object)) }));
     } else {
         output::out(messages.iter().map(details).collect::<Vec<_>>().join("\n\n"));
     }

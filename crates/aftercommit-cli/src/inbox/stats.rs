@@ -39,9 +39,6 @@ pub(super) async fn run(
         aligned(HEAD, summaries.iter().map(row)).iter().for_each(output::out);
         print_sources(&summaries);
     }
-    if let Some(error) = summaries.iter().find_map(|summary| summary.sources_error.as_deref()) {
-        output::err(format!("the consumers' sources are unknown: {}", printable(error)));
-    }
     Ok(exit::OK)
 }
 
@@ -99,6 +96,5 @@ fn object(summary: &Summary) -> Value {
         "caughtUpAt": at(summary.caught_up_at),
         "prunedThrough": at(summary.pruned_through),
         "sources": Value::from_iter(sources),
-        "sourcesError": summary.sources_error,
     })
 }

@@ -6,7 +6,7 @@ use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::scheduled::{Found, find, optional};
+use super::scheduled::{Found, find};
 use super::{NOT_FOUND, failed, format, unless_stopped};
 use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
@@ -25,24 +25,25 @@ pub(super) async fn list(
     let query = async { list.await.map_err(failed) };
     let mut entries = unless_stopped(stop, query).await?;
     let end = truncate(&mut entries, args.limit);
-    let (room, mut scheduled) = (args.limit - entries.len(), Some(Vec::new()));
+    let room = args.limit - entries.len();
+    let mut scheduled = Vec::new();
     if !args.scheduled && filter.status.is_none() {
         let query = outbox.list_scheduled(filter, room.saturating_add(1));
-        scheduled = unless_stopped(stop, async { Ok(optional(query).await) }).await?;
+        scheduled = unless_stopped(stop, async { query.await.map_err(failed) }).await?;
     }
-    let scheduled_end = scheduled.as_mut().and_then(|scheduled| truncate(scheduled, room));
+    let scheduled_end = truncate(&mut scheduled, room);
     if args.events.json {
         // Separate keys, because a script may discard the `events`, or wait until there are none.
         let objects = |entries: &[OutboxEntry]| Value::from_iter(entries.iter().map(format::object));
         output::out(json!({
             "events": objects(&entries),
             "end": end,
-            "scheduledEvents": scheduled.as_deref().map(objects),
+            "scheduledEvents": objects(&scheduled),
             "scheduledEnd": scheduled_end,
         }));
         return Ok(exit::OK);
     }
-    let scheduled = if args.scheduled { std::mem::take(&mut entries) } else { scheduled.unwrap_or_default() };
+    let scheduled = if args.scheduled { std::mem::take(&mut entries) } else { scheduled };
     let (count, is_truncated) = (entries.len() + scheduled.len(), end.or(scheduled_end).is_some());
     if count > 0 {
         format::table(&entries, &scheduled).iter().for_each(output::out);
@@ -112,17 +113,14 @@ pub(super) async fn stats(
 ) -> Result<u8, CommandError> {
     let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
     let scheduled = match filter.status {
-        Some(_) => Some(Vec::new()),
-        None => unless_stopped(stop, async { Ok(optional(outbox.scheduled_stats(filter)).await) }).await?,
+        Some(_) => Vec::new(),
+        None => unless_stopped(stop, async { outbox.scheduled_stats(filter).await.map_err(failed) }).await?,
     };
     if args.events.json {
         let objects = |groups: &[Group]| Value::from_iter(groups.iter().map(object));
-        output::out(
-            json!({ "groups": objects(&groups), "scheduledGroups": scheduled.as_deref().map(objects) }),
-        );
+        output::out(json!({ "groups": objects(&groups), "scheduledGroups": objects(&scheduled) }));
         return Ok(exit::OK);
     }
-    let scheduled = scheduled.unwrap_or_default();
     if groups.is_empty() && scheduled.is_empty() {
         output::err(summary(0, false, filter));
         return Ok(exit::OK);

@@ -3,17 +3,6 @@
 use aftercommit::core::{Message, StoreError};
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{OutboxEntry, OutboxFilter};
-use aftercommit_diagnostics::describe;
-
-use crate::output;
-
-/// A failure is only a warning, because the commands also work without that table or the privilege on it.
-pub(super) async fn optional<T>(query: impl Future<Output = Result<T, StoreError>>) -> Option<T> {
-    let warn = |error: &StoreError| {
-        output::err(format!("warning: scheduled events are not included: {}", describe(error)))
-    };
-    query.await.inspect_err(warn).ok()
-}
 
 /// An event in either table.
 pub(super) struct Found {
@@ -29,9 +18,8 @@ pub(super) async fn find(outbox: &dyn OutboxAdmin, id: &str) -> Result<Option<Fo
     }
     let mut filter = OutboxFilter::default();
     filter.id = Some(id.to_owned());
-    let scheduled =
-        async { Ok(outbox.list_scheduled(&filter, 1).await?.pop().zip(outbox.show_scheduled(id).await?)) };
-    if let Some(event @ Some(_)) = optional(scheduled).await {
+    let scheduled = outbox.list_scheduled(&filter, 1).await?.pop();
+    if let event @ Some(_) = scheduled.zip(outbox.show_scheduled(id).await?) {
         return Ok(event.map(found(true)));
     }
     // A relay may have moved it in between.

@@ -38,7 +38,7 @@ macro_rules! alerts {
 alerts!(
     "Down" killed_process,
     "NotReady" missing_table,
-    "StatusUnknown" upgrade_without_migration,
+    "StatusUnknown" unreadable_table,
     "MessagesDeletedUnread" records_deleted_during_an_outage,
     "SourceReplaced" topic_deleted_under_a_consumer,
     "MirrorDiffers" copy_is_changed_by_hand,
@@ -60,7 +60,6 @@ alerts!(
     "RetentionBlocked" progress_stays_unknown,
     "OutboxDelayed" event_is_refused,
     "OutboxEventsFailed" event_has_failed,
-    "ScheduledEventsInaccessible" relay_lacks_a_privilege,
 );
 
 fn killed_process(site: &mut Site) {
@@ -76,10 +75,10 @@ fn missing_table(site: &mut Site) {
     site.sql("ALTER TABLE other RENAME TO entries").clears().until_rows("entries", 1);
 }
 
-fn upgrade_without_migration(site: &mut Site) {
-    site.run("migrate").expect(0);
-    site.sql("DROP TABLE inbox_losses").consume("migrate = false");
-    site.fires("unknown", "inbox_losses").follow_runbook().clears();
+fn unreadable_table(site: &mut Site) {
+    site.consume(STORED).sql("ALTER TABLE inbox_losses RENAME COLUMN kind TO other");
+    site.fires("unknown", "inbox_losses");
+    site.sql("ALTER TABLE inbox_losses RENAME COLUMN other TO kind").follow_runbook().clears();
 }
 
 fn on_kafka(site: &mut Site) -> Node {
@@ -273,18 +272,6 @@ fn event_has_failed(site: &mut Site) {
     site.consume(STORED).start(&["relay", "--database", &url, "--attempts", "1"]).sql(EVENT);
     site.fires("outbox_events_failed", "1 failed event");
     site.consume("source = 't'").follow_runbook().until_rows("entries", 1).clears();
-}
-
-/// It has only a relay's privileges, so the inbox's tables must not count as unknown.
-fn relay_lacks_a_privilege(site: &mut Site) {
-    let role = site.database.name().to_owned();
-    let url = format!("{}?options=-c%20role%3D{role}", site.database.url());
-    site.consume(STORED).sql(&format!(
-        "CREATE ROLE {role}; GRANT SELECT ON inbox_schema_versions TO {role}; GRANT ALL ON outbox_events, outbox_relays TO {role}"
-    ));
-    site.start(&["relay", "--database", &url]).fires("scheduled_events_inaccessible", "outbox_scheduled");
-    site.follow_runbook().sql(&format!("GRANT ALL ON outbox_scheduled TO {role}")).clears().targets.clear();
-    site.sql(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }
 
 #[test]

@@ -45,14 +45,9 @@ pub(crate) fn bulk_discards_are_traceable(database: Option<String>) {
 
     job.rows("DROP TABLE inbox_discards");
     for (command, prefix) in DISCARDS {
-        let output = run(&job, &format!("{command} --id {prefix}1003"), 0);
-        assert_prints(&output, &["does not list every discarded message", "inbox_discards"]);
+        assert_prints(&run(&job, &format!("{command} --id {prefix}1003"), 3), &["inbox_discards is missing"]);
     }
-    assert_eq!(job.rows(REMAINING), [""; 0]);
-    assert_prints(
-        &run(&job, "audit --id s1003", 0),
-        &["cancel scheduled outbox events", "does not list every", "bulk discards were not searched"],
-    );
+    assert_eq!(job.rows(REMAINING), ["e1003", "m1003", "s1003"]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn unsafe_postgres_settings_are_reported_even_without_tables() {
         "error",
         &["synchronous_commit = off: a server crash can lose recent commits: run ALTER ROLE"],
     );
-    assert_named(&found, "error", &["the inbox: it cannot be used as it is"]);
+    assert_named(&found, "error", &["the inbox and outbox: they cannot be used as they are"]);
     assert!(query(&url, "SELECT tablename::text FROM pg_tables WHERE schemaname = 'public'").is_empty());
 
     Home::new().run(&["migrate", "--database", &url]).expect(0);

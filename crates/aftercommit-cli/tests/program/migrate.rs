@@ -108,10 +108,9 @@ fn incompatible_sqlite_tables_are_reported_with_a_fix() {
 #[test]
 fn incompatible_postgres_tables_are_reported_with_a_fix() {
     use crate::database::{Database, sql};
-    for (before, text, hint) in [
-        (true, NEWER, "run a newer program"),
-        (false, FOREIGN, "inbox_messages.consumer_name does not exist"),
-    ] {
+    for (before, text, hint) in
+        [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
+    {
         let (home, database) = (Home::new(), Database::new());
         let migrate = || home.run(&["migrate", "--database", &database.url()]);
         if before {

@@ -159,7 +159,7 @@ fn scheduled_events_are_shown_and_only_cancel_deletes_them() {
         assert_prints(&run(&job, &format!("outbox {line}"), code), &[text]);
     }
     job.rows("DROP TABLE outbox_scheduled");
-    for (line, code) in [("list", 0), ("stats", 0), ("show --id later", 1)] {
-        assert_prints(&run(&job, &format!("outbox {line}"), code), &["scheduled events are not included"]);
+    for line in ["list", "stats", "show --id later"] {
+        assert_prints(&run(&job, &format!("outbox {line}"), 3), &["outbox_scheduled is missing"]);
     }
 }

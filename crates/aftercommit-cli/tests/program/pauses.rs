@@ -154,28 +154,6 @@ fn pause_applies_to_every_instance_until_resume() {
 }
 
 #[test]
-fn unmigrated_database_consumes_and_gains_the_features_without_a_restart() {
-    let mut deployment = Deployment::new(None, "migrate = false\nretention = '1s'");
-    deployment.run("migrate").expect(0);
-    query(
-        &deployment.database,
-        "DROP TABLE inbox_sources; DROP TABLE inbox_pauses; DROP TABLE inbox_instances",
-    );
-    deployment.publish(3, "1");
-    let mut service = deployment.start();
-    service.until("the orders", |_| deployment.rows() == 3);
-    service.until_logged("table inbox_sources is missing");
-    assert!(deployment.run("doctor --config c.toml").out.contains("nothing is pruned"));
-    assert!(deployment.run("consumer pause --consumer billing").expect(3).err.contains("migrate"));
-    deployment.run("migrate").expect(0);
-    service.until("a prune", |_| {
-        query(&deployment.database, "SELECT message_id FROM inbox_messages").is_empty()
-    });
-    service.until("a heartbeat", |_| deployment.run("consumer list").out.contains("running"));
-    service.stop();
-}
-
-#[test]
 fn source_in_use_is_not_forgotten() {
     const FORGET: &str = "inbox forget --consumer billing --source orders";
     let deployment = Deployment::new(None, "retention = '7d'");

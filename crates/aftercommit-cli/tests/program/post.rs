@@ -231,7 +231,7 @@ fn role_that_cannot_pause_is_refused() {
     let url = format!("postgres://{role}@{}", database.url().split_once('@').unwrap().1);
     let refused = run(&job, &format!("consume --database {url}"));
     job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
-    assert_prints(&refused.expect(3), &["inbox_pauses", "grant SELECT, INSERT, UPDATE"]);
+    assert_prints(&refused.expect(3), &["GRANT INSERT ON public.inbox_pauses"]);
 }
 
 /// The server writes an asynchronous commit only after ten seconds, unless a later commit flushes it.

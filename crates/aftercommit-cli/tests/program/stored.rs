@@ -183,50 +183,37 @@ fn broker_url_with_source_and_consumer_selects_the_broker() {
     }
 }
 
-fn works_without_the_failure_tables(ledger: &Ledger) {
-    for command in ["inbox show a1", "inbox list", "inbox stats", "inbox prune --older-than 7d", "doctor"] {
-        ledger.run(&format!("{command} --database DB"), 0);
-    }
-    ledger.assert_prints("inbox show x --database DB", 1, "was not searched");
-    ledger.assert_prints("dlq list --database DB", 3, "inbox_failures");
-    ledger.assert_prints(
-        "doctor --database DB --consumer ledger --source entries --failures database",
-        1,
-        "inbox_failure",
-    );
-    ledger.assert_prints("dlq discard --config c.toml --database DB --all --wait 50ms", 0, "discarded 1");
-    ledger.run("inbox show a1 --database DB", 1);
-    ledger.run("migrate --database DB", 0);
-}
-
-const DROP: &str = "DROP TABLE inbox_failures; DROP TABLE inbox_failure_keys; DROP TABLE inbox_aggregates; \
-    DROP TABLE inbox_sources; DROP TABLE inbox_pauses; DROP TABLE inbox_instances";
+const READING: [&str; 5] = ["inbox show a1", "inbox list", "inbox stats", "dlq list", "status"];
+const PRUNE: &str = "inbox prune --older-than 7d --force";
 
 #[test]
-fn commands_work_on_a_file_of_the_previous_release() {
+fn commands_refuse_a_missing_table() {
     let ledger = Ledger::new(None);
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
-    query(&ledger.database, DROP);
-    works_without_the_failure_tables(&ledger);
+    query(&ledger.database, "DROP TABLE inbox_pauses");
+    for command in READING.into_iter().chain([PRUNE]) {
+        ledger.assert_prints(&format!("{command} --database DB"), 3, "inbox_pauses is missing");
+    }
+    ledger.assert_prints("doctor --database DB", 1, "inbox_pauses is missing");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn commands_work_on_postgres_without_the_tables_or_grants_on_them() {
+fn commands_work_after_the_grant_that_they_print() {
     let database = crate::database::Database::new();
-    let (mut ledger, role) = (Ledger::new(Some(database.url())), database.name());
+    let mut ledger = Ledger::new(Some(database.url()));
+    let role = database.name();
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
-    query(
-        &database.url(),
-        &format!("{DROP}; CREATE ROLE {role}; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}"),
-    );
-    works_without_the_failure_tables(&ledger);
+    query(&database.url(), &format!("CREATE ROLE {role}"));
     ledger.database = format!("{}?options=-c%20role%3D{role}", database.url());
-    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
-    for command in ["inbox show a1", "inbox stats", "inbox prune --older-than 7d", "doctor"] {
-        ledger.assert_prints(&format!("{command} --database DB"), 0, "GRANT SELECT ON");
+    for command in READING {
+        ledger.assert_prints(&format!("{command} --database DB"), 3, "GRANT SELECT ON");
     }
-    ledger.assert_prints("inbox prune --older-than 7d --force --database DB", 3, "inbox_failures");
-    works_without_the_failure_tables(&ledger);
+    for command in ["inbox stats", PRUNE] {
+        let line = format!("{command} --database DB");
+        let refused = ledger.run(&line, 3).err;
+        query(&database.url(), refused[refused.find("GRANT").unwrap()..].lines().next().unwrap());
+        ledger.run(&line, 0);
+    }
     query(&database.url(), &format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }

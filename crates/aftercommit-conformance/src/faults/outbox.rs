@@ -1,13 +1,14 @@
 //! Fault injection for outbox stores.
 
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 use aftercommit_core::facts::RelayHeartbeat;
-use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::routes::RouteStore;
+use aftercommit_core::{Fault, StoreError, Subscription};
+use aftercommit_outbox::routes::RouteRecord;
 use aftercommit_outbox::{
     Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
 };
@@ -100,10 +101,6 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         self.inner.backlog().await
     }
 
-    async fn check_scheduled(&self) -> Result<(), StoreError> {
-        self.inner.check_scheduled().await
-    }
-
     async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
         self.inner.record_heartbeat(heartbeat).await
     }
@@ -116,7 +113,49 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         self.inner.running_relays().await
     }
 
-    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
-        self.inner.route_store()
+    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        self.inner.now().await
+    }
+
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
+        self.inner.route(route).await
+    }
+
+    async fn record_missing(
+        &self,
+        route: &Subscription,
+        since: Option<OffsetDateTime>,
+    ) -> Result<(), StoreError> {
+        self.inner.record_missing(route, since).await
+    }
+
+    async fn record_verified(
+        &self,
+        route: &Subscription,
+        time: OffsetDateTime,
+        version: Option<i64>,
+    ) -> Result<(), StoreError> {
+        self.inner.record_verified(route, time, version).await
+    }
+
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
+        self.inner.revoke_claims(grace).await
+    }
+
+    async fn republish(
+        &self,
+        published: RangeInclusive<OffsetDateTime>,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.inner.republish(published, limit).await
+    }
+
+    async fn prune_before(
+        &self,
+        time: OffsetDateTime,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.inner.prune_before(time, age, limit).await
     }
 }

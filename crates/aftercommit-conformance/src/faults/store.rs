@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::ProgressStore;
+use aftercommit_inbox::store::SharedState;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 
 use super::script::Script;
@@ -65,6 +65,11 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
         self.inner.max_sessions()
     }
 
+    /// A session has its store's script, so each consumer keeps its own, as one in another process would.
+    fn shared_state(&self) -> SharedState {
+        SharedState::default()
+    }
+
     fn wake_relays(&self) {
         self.inner.wake_relays();
     }
@@ -90,21 +95,17 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
         self.inner.classify(error)
     }
 
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        let (inner, script, outage) = (self.inner.failure_store()?, self.script.clone(), self.outage.clone());
-        Some(Arc::new(failures::FaultyFailures { inner, script, outage }))
+    fn failure_store(&self) -> Arc<dyn FailureStore> {
+        let inner = self.inner.failure_store();
+        Arc::new(failures::FaultyFailures { inner, script: self.script.clone(), outage: self.outage.clone() })
     }
 
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+    fn failure_admin(&self) -> Arc<dyn FailureAdmin> {
         self.inner.failure_admin()
     }
 
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+    fn consumer_control(&self) -> Arc<dyn ConsumerControl> {
         self.inner.consumer_control()
-    }
-
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        self.inner.progress_store()
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

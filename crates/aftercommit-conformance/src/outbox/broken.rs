@@ -3,15 +3,20 @@
 mod sandbox;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{BoxError, Fault, Headers, StoreError};
+use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::{BoxError, Fault, Headers, StoreError, Subscription};
+use aftercommit_outbox::routes::RouteRecord;
 use aftercommit_outbox::{
-    Backlog, ClaimRequest, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token, Unsent, Verdict,
+    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token,
+    Unsent, Verdict, WakeHandle,
 };
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
+use time::OffsetDateTime;
 
 use super::sandbox::OutboxSandbox;
 pub use sandbox::BrokenFixture;
@@ -349,6 +354,85 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
             Broken::SeesNoBacklog => Ok(Backlog::default()),
             _ => self.inner.backlog().await,
         }
+    }
+
+    async fn schedule(
+        &self,
+        db: &mut S::Connection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        self.inner.schedule(db, events, not_before).await
+    }
+
+    async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError> {
+        self.inner.cancel(db, id).await
+    }
+
+    fn wake_relays(&self) {
+        self.inner.wake_relays();
+    }
+
+    async fn forward_wake_ups(&self, relay: WakeHandle) {
+        self.inner.forward_wake_ups(relay).await;
+    }
+
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        self.inner.record_heartbeat(heartbeat).await
+    }
+
+    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
+        self.inner.running_relays().await
+    }
+
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
+        self.inner.last_relay().await
+    }
+
+    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        self.inner.now().await
+    }
+
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
+        self.inner.route(route).await
+    }
+
+    async fn record_missing(
+        &self,
+        route: &Subscription,
+        since: Option<OffsetDateTime>,
+    ) -> Result<(), StoreError> {
+        self.inner.record_missing(route, since).await
+    }
+
+    async fn record_verified(
+        &self,
+        route: &Subscription,
+        time: OffsetDateTime,
+        version: Option<i64>,
+    ) -> Result<(), StoreError> {
+        self.inner.record_verified(route, time, version).await
+    }
+
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
+        self.inner.revoke_claims(grace).await
+    }
+
+    async fn republish(
+        &self,
+        published: RangeInclusive<OffsetDateTime>,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.inner.republish(published, limit).await
+    }
+
+    async fn prune_before(
+        &self,
+        time: OffsetDateTime,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.inner.prune_before(time, age, limit).await
     }
 }
 

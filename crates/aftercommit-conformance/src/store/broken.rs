@@ -8,9 +8,15 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::control::ConsumerControl;
+use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
+use aftercommit_inbox::store::SharedState;
+use aftercommit_inbox::{Fault, InboxStore, RetentionStore, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use time::OffsetDateTime;
 
 use defect::Defect::Store;
 pub use defect::{Broken, Defect};
@@ -84,5 +90,66 @@ impl<S: InboxStore> InboxStore for BrokenStore<S> {
             }
             _ => self.inner.classify(error),
         }
+    }
+
+    /// A session has its store's defect, so each consumer keeps its own.
+    fn shared_state(&self) -> SharedState {
+        SharedState::default()
+    }
+
+    fn wake_relays(&self) {
+        self.inner.wake_relays();
+    }
+
+    fn failure_store(&self) -> Arc<dyn FailureStore> {
+        self.inner.failure_store()
+    }
+
+    fn failure_admin(&self) -> Arc<dyn FailureAdmin> {
+        self.inner.failure_admin()
+    }
+
+    fn consumer_control(&self) -> Arc<dyn ConsumerControl> {
+        self.inner.consumer_control()
+    }
+
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.inner.apply_migrations().await
+    }
+
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        self.inner.is_empty_for(consumer).await
+    }
+
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.inner.pruned_through(consumer).await
+    }
+}
+
+#[async_trait]
+impl<S: InboxStore> RetentionStore for BrokenStore<S> {
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        self.inner.record_progress(report).await
+    }
+
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        self.inner.progress(consumer).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        self.inner.forget_progress(consumer, broker, source).await
+    }
+
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+        self.inner.prune_records(prune, cursor).await
+    }
+
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+        self.inner.prune_attempts(prune).await
     }
 }

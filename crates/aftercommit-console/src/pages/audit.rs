@@ -56,7 +56,7 @@ async fn entries(
 ) -> Result<Vec<AuditEntry>, PageError> {
     let mut filter = AuditFilter::default();
     filter.through = through;
-    Ok(session.admin().audit_log().list(&filter, limit).await?)
+    Ok(session.admin().control().changes(&filter, limit).await?)
 }
 
 pub(super) async fn list(session: Session, Params(Position { through }): Params<Position>) -> PageResult {
@@ -81,7 +81,7 @@ pub(super) async fn show(
         .ok_or_else(|| PageError::not_found("The audit log has no such entry.", "Check the address."))?;
     let is_running = entry.progress.status == Status::Running;
     let read = async || {
-        let discarded = session.admin().audit_log().discarded(id, after, PAGE_SIZE + 1).await;
+        let discarded = session.admin().control().discarded(id, after, PAGE_SIZE + 1).await;
         part(session.admin(), "the removed messages", discarded)
     };
     let discarded = match entry.change.action.as_str() {
@@ -101,7 +101,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn stop(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
-    let requested = session.admin().audit_log().request_stop(id, &session.user.name).await;
+    let requested = session.admin().control().request_stop(id, &session.user.name).await;
     requested.map_err(|error| PageError::not_changed(session.admin(), error))?;
     Ok(Redirect::to(&format!("change?id={id}")).into_response())
 }

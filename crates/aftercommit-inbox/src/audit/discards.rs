@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use aftercommit_core::{Fault, StoreError, chain, inert};
 use serde::Serialize;
 
-use super::AuditLog;
+use crate::control::ConsumerControl;
 use crate::failures::admin::retry_conflicts;
 use crate::letters::Letter;
 
@@ -57,7 +57,7 @@ impl Discarded {
 pub struct DiscardLog(Option<Arc<Shared>>);
 
 struct Shared {
-    log: Arc<dyn AuditLog>,
+    log: Arc<dyn ConsumerControl>,
     change: i64,
     added: AtomicU64,
     warning: OnceLock<String>,
@@ -66,14 +66,13 @@ struct Shared {
 impl DiscardLog {
     /// Creates one for the entry with this id.
     #[must_use]
-    pub fn new(log: Arc<dyn AuditLog>, change: i64) -> Self {
+    pub fn new(log: Arc<dyn ConsumerControl>, change: i64) -> Self {
         Self(Some(Arc::new(Shared { log, change, added: AtomicU64::new(0), warning: OnceLock::new() })))
     }
 
     /// Commits the messages that are about to be removed, and returns their numbers.
     ///
-    /// A database of an earlier release lacks the table, and a full one needs discards. There, and if the statement is refused, it
-    /// returns no numbers and sets a [warning](Self::warning).
+    /// A full database needs discards to free space. There, it returns no numbers and sets a [warning](Self::warning).
     ///
     /// # Errors
     /// Any other [`StoreError`]. The messages must then be kept.
@@ -87,7 +86,7 @@ impl DiscardLog {
         }
         match retry_conflicts(|| shared.log.add_discarded(shared.change, &messages)).await {
             Ok(()) => Ok(messages.iter().map(|message| message.number).collect()),
-            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Full) => {
+            Err(error) if error.fault() == Fault::Full => {
                 shared.warn("the audit log does not list every discarded message", &error);
                 Ok(Vec::new())
             }
@@ -124,7 +123,7 @@ impl Shared {
     }
 }
 
-// `Bulk` was released with both, and a panic cannot leave this state inconsistent.
+// `Bulk` is unwind safe, and a panic cannot leave this state inconsistent.
 impl UnwindSafe for DiscardLog {}
 impl RefUnwindSafe for DiscardLog {}
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::facts::Loss;
 use aftercommit_core::source::LossRecorder;
-use aftercommit_core::{Broker, ConsumerName, Fault, Subscription, chain, inert};
+use aftercommit_core::{Broker, ConsumerName, Subscription, chain, inert};
 use async_trait::async_trait;
 
 use crate::backoff::outage_backoff;
@@ -12,7 +12,7 @@ use crate::control::ConsumerControl;
 
 /// It keeps nothing across a pause or a shutdown, because the position at the broker shows a loss until it is recorded.
 pub(crate) struct Recorder {
-    control: Option<Arc<dyn ConsumerControl>>,
+    control: Arc<dyn ConsumerControl>,
     consumer: ConsumerName,
     source: String,
     has_exact_counts: bool,
@@ -20,7 +20,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     pub(crate) fn new(
-        control: Option<Arc<dyn ConsumerControl>>,
+        control: Arc<dyn ConsumerControl>,
         broker: &dyn Broker,
         subscription: &Subscription,
     ) -> Self {
@@ -47,17 +47,9 @@ impl LossRecorder for Recorder {
         for loss in &mut losses {
             loss.is_certain &= *has_exact_counts;
         }
-        let Some(facts) = control.as_deref().and_then(ConsumerControl::facts) else { return };
         let mut failures = 0_u32;
-        while let Err(error) = facts.record_losses(consumer, source, &losses).await {
-            let lost = Vec::from_iter(losses.iter().map(Loss::to_string)).join(", ");
-            if !error.is_retryable() && error.fault() != Fault::Full {
-                tracing::error!(
-                    %consumer, lost, error = %inert(chain(&error)),
-                    "failed to record a loss; consumption continues, and `aftercommit status` will not show it"
-                );
-                return;
-            }
+        while let Err(error) = control.record_losses(consumer, source, &losses).await {
+            let lost = losses.iter().map(Loss::to_string).collect::<Vec<_>>().join(", ");
             tracing::warn!(
                 %consumer, lost, error = %inert(chain(&error)),
                 "failed to record a loss; retrying before the consumer continues past it"

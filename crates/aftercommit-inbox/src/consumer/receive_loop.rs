@@ -104,12 +104,8 @@ impl ReceiveLoop {
             for delivery in &mut deliveries {
                 set_ordering_key(delivery, &context.settings, &context.consumer);
             }
-            if let Some(storage) = &context.storage {
-                let storing = storage.store_near_limit(&mut deliveries, &context.settings);
-                context
-                    .settler
-                    .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
-            }
+            let stored = context.storage.store_near_limit(&mut deliveries, &context.settings).await;
+            context.settler.submit(stored.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             context.dispatch.update(|scheduler, now| scheduler.receive(deliveries, now));
         }
     }

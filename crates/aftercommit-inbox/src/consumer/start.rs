@@ -5,19 +5,17 @@ use std::pin::pin;
 use std::sync::{Arc, Once};
 
 use aftercommit_core::broker::check_failure_storage;
-use aftercommit_core::{BoxFuture, Broker, ConfigError, Fault, Subscription};
+use aftercommit_core::{BoxFuture, Broker, ConfigError, Subscription};
 
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::handle::Running;
 use crate::consumer::worker::{Shared, Worker};
 use crate::consumer::{AnyConsumer, Consumer};
 use crate::deployment::has_inbox;
-use crate::deployment::rebuild::Rebuild;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
 use crate::error::ConsumerError;
 use crate::failures::Storage;
 use crate::handler::mixed_types::MixedTypes;
-use crate::handler::mode::Mode;
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
@@ -137,20 +135,14 @@ async fn start(
             "a dead letter at the broker can be lost with its delivery; call Subscription::failures_in_database",
         ));
     }
-    consumer
-        .settings
-        .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));
+    if consumer.mode.is_verified() && !consumer.settings.operator_control {
+        return Err(cannot_verify("it must be able to pause itself; enable Consumer::operator_control"));
+    }
+    consumer.settings.resolve(consumer.mode.is_leased(), consumer.retention.as_ref());
     let sizes = share_limits(&consumer, &mut subscriptions)?;
     consumer.store.check().await?;
-    if let Mode::Leased(leasing) = &*consumer.mode {
-        leasing.store.check_leases().await?;
-        if let Some(verifier) = &leasing.verifier {
-            verifier.check_verifying().await?;
-        }
-    }
-    if let Some((retention, store)) = &consumer.retention {
+    if let Some(retention) = &consumer.retention {
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
-        store.check_retention().await?;
     }
     let routes = consumer.mode.routes();
     if routes.is_none() && consumer.settings.checks_types == Some(true) {
@@ -175,7 +167,7 @@ async fn start(
             routes: routes.as_deref(),
             settings: &worker.settings,
             retention: shared.consumer.retention_age(),
-            rebuild_obstacle: maintenance.rebuild_obstacle(),
+            rebuild_obstacle: worker.settings.rebuild_obstacle.clone(),
         };
         startup.compare(&*shared.broker, (index, subscription), details).await?;
         let opened = if worker.health.pause.any() { None } else { Some(worker.open().await?) };
@@ -225,7 +217,7 @@ fn share_limits(
     subscriptions.iter_mut().map(share).collect()
 }
 
-/// Checks a subscription's tables and topology, and reads its pause.
+/// Checks a subscription's topology, and reads its pause.
 async fn prepare(
     shared: Arc<Shared>,
     mut subscription: Subscription,
@@ -239,21 +231,10 @@ async fn prepare(
         settings.keyless_warning = Some(Arc::new(Once::new()));
     }
     settings.ordered_keyless |= subscription.requires_order;
-    let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
-    let failures = failures.map(|storage| storage.with_auto_replays(consumer, &subscription.retry));
-    // An unreadable inbox does not prevent the start: the lanes report it and wait.
-    subscription.is_new_consumer =
-        !has_inbox(&*consumer.store, &subscription.consumer).await.unwrap_or(false);
+    let failures = Storage::open(consumer, &mut subscription, &settings).await?;
+    subscription.is_new_consumer = !has_inbox(&*consumer.store, &subscription.consumer).await?;
     subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
     settings.rebuild_obstacle = rebuild_obstacle(consumer);
-    // Only an instance that can read the ids to rebuild takes part in a rebuild.
-    let rebuilds = match Rebuild::find(consumer.store.consumer_control(), &subscription.consumer).await {
-        Err(error) if error.fault() == Fault::Schema => {
-            settings.rebuild_obstacle.get_or_insert_with(|| error.to_string());
-            None
-        }
-        found => found.map(|_| consumer.store.consumer_control())?,
-    };
     let topology = TopologyCheck::new(consumer.store.shared_state().unchecked);
     let refused = topology.run(&**broker, &subscription).await?;
     if !refused.is_empty() {
@@ -273,7 +254,7 @@ async fn prepare(
     let reports_progress = retention.is_some() || settings.lag_every.is_some();
     let load = Load::default();
     let intake = Arc::new(Intake::new(reports_progress));
-    let mut maintenance = Maintenance {
+    let maintenance = Maintenance {
         broker: Arc::clone(broker),
         subscription: subscription.clone(),
         instance: instance.to_owned(),
@@ -283,20 +264,12 @@ async fn prepare(
         topology,
         advisor: has_advice.then(|| Advisor::new(load.clone(), limits)),
         intake: reports_progress.then(|| Arc::clone(&intake)),
-        control: store.consumer_control().filter(|_| settings.operator_control),
-        has_control_tables: false,
-        records: store.consumer_control(),
-        failures: failures.clone().filter(|it| it.stores_failures),
-        progress: store.progress_store(),
-        retention: retention.clone(),
+        store: store.clone(),
+        control: store.consumer_control(),
+        failures: failures.stores_failures.then(|| failures.clone()),
+        retention: *retention,
     };
     maintenance.read_first_pause().await?;
-    if mode.is_verified() && !maintenance.has_control_tables {
-        return Err(cannot_verify(
-            "it must be able to pause itself; enable Consumer::operator_control, and grant the privileges on inbox_pauses and \
-             inbox_instances",
-        ));
-    }
     let worker = Worker {
         health: maintenance.health.clone(),
         metrics: maintenance.metrics.clone(),
@@ -308,7 +281,6 @@ async fn prepare(
         sizes,
         shares_inbox,
         failures,
-        rebuilds,
         rebuild: None,
     };
     Ok((worker, maintenance))

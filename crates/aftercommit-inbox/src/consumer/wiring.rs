@@ -17,9 +17,8 @@ use crate::consumer::receive_loop::{LaneFailure, ReceiveLoop};
 use crate::consumer::worker::{Opened, Shared, Worker};
 use crate::decide::Policy;
 use crate::dispatch::Dispatch;
-use crate::environment;
 use crate::error::ConsumerError;
-use crate::failures::{Poller, Storage};
+use crate::failures::Poller;
 use crate::handler::sequence::{CurrentSource, SOURCE};
 use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
@@ -28,11 +27,11 @@ use crate::lane::batch_size::BatchSize;
 use crate::lane::connection::Connection;
 use crate::lane::context::Context;
 use crate::lease::stalled::Completions;
-use crate::maintenance;
 use crate::scheduler::Scheduler;
 use crate::scheduler::breaker::Breaker;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::erased::AnyStore;
+use crate::{environment, maintenance};
 
 impl Worker {
     /// Cancel safe.
@@ -66,7 +65,7 @@ impl Worker {
         let Shared { consumer: AnyConsumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
         let Opened { publisher, source } = opened;
         let sizes = self.sizes;
-        let storage = self.failures.as_ref().map(Storage::for_run);
+        let storage = self.failures.for_run();
         let capabilities = source.capabilities();
         let max_delay = capabilities.delay.longest();
         let retry = subscription.retry.clone();
@@ -137,8 +136,8 @@ impl Worker {
             load: self.load.clone(),
             rebuild: self.rebuild.clone(),
         });
-        let poller = context.storage.clone().map(|storage| Poller::new(storage, &context, sizes));
-        signals.extend(poller.iter().flat_map(|poller| [poller.health.clone(), poller.database.clone()]));
+        let poller = Poller::new(Arc::clone(&context.storage), &context, sizes);
+        signals.extend([poller.health.clone(), poller.database.clone()]);
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
         health.status().order = Some(capabilities.order);
         health.status().run =

@@ -14,7 +14,6 @@ use crate::consumer::AnyConsumer;
 use crate::consumer::advice::Load;
 use crate::consumer::handle::Running;
 use crate::consumer::receive_loop::ReceiveLoop;
-use crate::control::ConsumerControl;
 use crate::deployment::rebuild::Rebuild;
 use crate::environment;
 use crate::error::ConsumerError;
@@ -51,9 +50,7 @@ pub(super) struct Worker {
     pub(super) load: Load,
     /// Whether another subscription has the same consumer name.
     pub(super) shares_inbox: bool,
-    pub(super) failures: Option<Storage>,
-    /// `None` if it cannot take part in a rebuild.
-    pub(super) rebuilds: Option<Arc<dyn ConsumerControl>>,
+    pub(super) failures: Storage,
     /// The rebuild that the next run takes part in.
     pub(super) rebuild: Option<Arc<Rebuild>>,
 }
@@ -162,10 +159,12 @@ impl Worker {
 
     /// Precedes each run. Cancel safe.
     pub(super) async fn prepare_run(&mut self) -> Result<(), StoreError> {
-        self.rebuild = Rebuild::find(self.rebuilds.clone(), &self.subscription.consumer).await?;
+        let control = self.shared.consumer.store.consumer_control();
+        self.rebuild = Rebuild::find(control, &self.subscription.consumer).await?;
         // Where keys block, every message looks its key up in the database.
-        let unblocked = self.failures.as_ref().filter(|it| it.stores_failures && !it.scope.blocks_keys);
-        if let Some(auto_replays) = unblocked.and_then(|storage| storage.auto_replays.as_deref())
+        let is_unblocked = self.failures.stores_failures && !self.failures.scope.blocks_keys;
+        if is_unblocked
+            && let Some(auto_replays) = &self.failures.auto_replays
             && let Err(error) = auto_replays.refresh().await
         {
             tracing::debug!(error = %inert(chain(&error)), "failed to look for stored messages that can run again");

@@ -1,58 +1,15 @@
-//! The database interface of the facts from which the admin crate decides what needs attention.
+//! The facts from which the admin crate decides what needs attention.
 
 use std::time::Duration;
 
 use aftercommit_core::facts::{Loss, RelayHeartbeat};
-use aftercommit_core::{ConsumerName, StoreError};
-use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::{Activity, Instance, Pause};
 use crate::deployment::Deployment;
 use crate::failures::{Blockage, State};
 
-/// Records and reads the facts about all consumers and relays of a database; see
-/// [`ConsumerControl::facts`](super::ConsumerControl::facts).
-///
-/// # Errors
-/// Every method returns a [`StoreError`] if its statement fails. A change may then have been committed, and can be repeated.
-/// The reads fail only if the database is unavailable; they list any other failure as [`Unreadable`].
-///
-/// # Cancel safety
-/// All methods are cancel safe: each change is atomic.
-#[async_trait]
-pub trait FactStore: Send + Sync {
-    /// Fails with [`Fault::Schema`](crate::Fault::Schema) if this role could not record the facts of a consumer or of a relay.
-    async fn check(&self, side: Side) -> Result<(), StoreError>;
-
-    /// Reads what was reported, in a time that does not depend on the number of messages.
-    async fn reports(&self) -> Result<Reports, StoreError>;
-
-    /// Counts the stored messages and the unpublished events. It reads each of them.
-    async fn backlogs(&self) -> Result<Backlogs, StoreError>;
-
-    /// Records losses durably. One that differs from a recorded one only in its last offset extends it.
-    ///
-    /// For the loss [of a whole source](Loss::of_source), it first marks the subscription's route as missing, if a relay of this
-    /// database requires it. The relay then republishes the events since its last good check.
-    async fn record_losses(
-        &self,
-        consumer: &ConsumerName,
-        source: &str,
-        losses: &[Loss],
-    ) -> Result<(), StoreError>;
-
-    /// Deletes these losses, except those that have been extended since they were read.
-    async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError>;
-
-    /// Deletes the heartbeats and activity of a retired source, and its mirror's [difference](Loss::difference).
-    async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError>;
-
-    /// Deletes the heartbeats of the relays that are not running, and returns their number.
-    async fn forget_relays(&self) -> Result<u64, StoreError>;
-}
-
-/// The tables of consumers, or those of relays. A role may have access to only one side.
+/// The tables of consumers, or those of relays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Side {
@@ -62,7 +19,7 @@ pub enum Side {
     Outbox,
 }
 
-/// A table whose facts are unknown.
+/// A table whose facts are unknown, for example because it is locked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unreadable {
@@ -83,7 +40,7 @@ impl Unreadable {
 /// The facts of one table.
 pub type Read<T> = Result<T, Unreadable>;
 
-/// The result of [`FactStore::reports`].
+/// The result of [`ConsumerControl::reports`](super::ConsumerControl::reports).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reports {
@@ -93,7 +50,7 @@ pub struct Reports {
     pub instances: Read<Vec<Instance>>,
     /// The operators' pauses.
     pub pauses: Read<Vec<Pause>>,
-    /// As [`ConsumerControl::activity`](super::ConsumerControl::activity).
+    /// The recorded minutes, sorted by consumer, source and time. A consumer that has stopped keeps its last ones.
     pub activity: Read<Vec<Activity>>,
     /// Each source whose progress was reported and not forgotten.
     pub sources: Read<Vec<KnownSource>>,
@@ -101,7 +58,7 @@ pub struct Reports {
     pub losses: Read<Vec<RecordedLoss>>,
     /// The relays, sorted by id. One that has ended stays until another has run after it.
     pub relays: Read<Vec<KnownRelay>>,
-    /// The recorded subscriptions. They only refine other findings, so their table is optional.
+    /// The recorded subscriptions.
     pub deployments: Read<Vec<Deployment>>,
 }
 
@@ -177,7 +134,7 @@ pub struct KnownRelay {
     pub seen_at: Option<OffsetDateTime>,
 }
 
-/// The result of [`FactStore::backlogs`]. The default has no messages.
+/// The result of [`ConsumerControl::backlogs`](super::ConsumerControl::backlogs). The default has no messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backlogs {
@@ -215,7 +172,7 @@ impl Backlogs {
 pub struct StoredBacklog {
     /// The consumer.
     pub consumer: String,
-    /// The queue or topic. Empty if the store cannot tell.
+    /// The queue or topic.
     pub source: String,
     /// Their state.
     pub state: State,

@@ -1,16 +1,18 @@
-//! The database interface of pauses and of the list of instances.
+//! The database interface of pauses, instances, the status, deployments and the audit log.
 
 use std::time::Duration;
 
-use aftercommit_core::facts::Condition;
-use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
+use aftercommit_core::facts::{Condition, Loss};
+use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::facts::FactStore;
-use crate::deployment::DeploymentStore;
+use super::facts::{Backlogs, RecordedLoss, Reports};
+use crate::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
+use crate::deployment::Deployment;
 
-/// Pauses and instances in the database; see [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
+/// The records through which consumers and operators coordinate; see
+/// [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
 ///
 /// # Errors
 /// Every method returns a [`StoreError`] if its statement fails. A change may then have been committed, and can be repeated.
@@ -19,19 +21,6 @@ use crate::deployment::DeploymentStore;
 /// All methods are cancel safe: each change is atomic.
 #[async_trait]
 pub trait ConsumerControl: Send + Sync {
-    /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
-    async fn check(&self) -> Result<(), StoreError>;
-
-    /// Returns the further facts that the database's status needs. Default: `None`, with which that status is partly unknown.
-    fn facts(&self) -> Option<&dyn FactStore> {
-        None
-    }
-
-    /// Returns the record of deployments. Default: `None`, with which a start compares nothing.
-    fn deployments(&self) -> Option<&dyn DeploymentStore> {
-        None
-    }
-
     /// Pauses all instances of a consumer, including those that start later. Pausing again replaces the reason.
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError>;
 
@@ -53,31 +42,107 @@ pub trait ConsumerControl: Send + Sync {
     /// Adds to the current minute's counts, and deletes the consumer's minutes before the last [`Activity::MINUTES`].
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError>;
 
-    /// Returns the recorded minutes, sorted by consumer, source and time. A consumer that has stopped keeps its last ones. There are none
-    /// without their table, and a role that cannot read it gets an error.
-    async fn activity(&self) -> Result<Vec<Activity>, StoreError>;
-
     /// Records that a handler call which began `age` ago has succeeded, unless a later one is recorded. A server crash may lose it.
-    /// A missing table or privilege is a [`Fault::Schema`](crate::Fault::Schema). Default: records nothing.
     async fn record_success(
         &self,
         consumer: &ConsumerName,
         source: &str,
         age: Duration,
-    ) -> Result<(), StoreError> {
-        let _ = (consumer, source, age);
-        Ok(())
-    }
+    ) -> Result<(), StoreError>;
 
-    /// Returns how long ago the latest [recorded](Self::record_success) call began, on any instance. Default: `None`.
+    /// Returns how long ago the latest [recorded](Self::record_success) call began, on any instance.
     async fn last_success(
         &self,
         consumer: &ConsumerName,
         source: &str,
-    ) -> Result<Option<Duration>, StoreError> {
-        let _ = (consumer, source);
-        Ok(None)
-    }
+    ) -> Result<Option<Duration>, StoreError>;
+
+    /// Reads what consumers and relays have reported, in a time that does not depend on the number of messages. It fails only if the
+    /// database is unavailable, and lists any other failure as [`Unreadable`](super::facts::Unreadable).
+    async fn reports(&self) -> Result<Reports, StoreError>;
+
+    /// Counts the stored messages and the unpublished events. It reads each of them, and fails as [`reports`](Self::reports) does.
+    async fn backlogs(&self) -> Result<Backlogs, StoreError>;
+
+    /// Records losses durably. One that differs from a recorded one only in its last offset extends it.
+    ///
+    /// For the loss [of a whole source](Loss::of_source), it first marks the subscription's route as missing, if a relay of this
+    /// database requires it. The relay then republishes the events since its last good check.
+    async fn record_losses(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        losses: &[Loss],
+    ) -> Result<(), StoreError>;
+
+    /// Deletes these losses, except those that have been extended since they were read.
+    async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError>;
+
+    /// Deletes the heartbeats and activity of a retired source, and its mirror's [difference](Loss::difference).
+    async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError>;
+
+    /// Deletes the heartbeats of the relays that are not running, and returns their number.
+    async fn forget_relays(&self) -> Result<u64, StoreError>;
+
+    /// Returns the record of each subscription, and one of [`Stage::Reported`](crate::deployment::Stage::Reported) for each other source
+    /// whose progress is reported.
+    async fn deployments(&self) -> Result<Vec<Deployment>, StoreError>;
+
+    /// Durably adds a record, unless there is one with its consumer, broker and source.
+    async fn add_deployment(&self, deployment: &Deployment) -> Result<(), StoreError>;
+
+    /// Durably adds or replaces a record.
+    async fn replace_deployment(&self, deployment: &Deployment) -> Result<(), StoreError>;
+
+    /// Deletes the record of a retired source.
+    async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError>;
+
+    /// Begins a rebuild of a paused consumer in one transaction, and returns the number of its inbox records.
+    ///
+    /// It empties the application's `tables`, deletes the consumer's stored failures, attempts and sequences, and turns its inbox
+    /// records into ids to rebuild. `progress` receives their number so far. If that exceeds `max_records`, it changes nothing.
+    async fn begin_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        tables: &[String],
+        max_records: u64,
+        progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64, StoreError>;
+
+    /// Whether the consumer has any id to rebuild.
+    async fn is_rebuilding(&self, consumer: &ConsumerName) -> Result<bool, StoreError>;
+
+    /// Returns those of `ids` that are to be rebuilt.
+    async fn ids_to_rebuild(
+        &self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<String>, StoreError>;
+
+    /// Deletes some of the ids to rebuild that have an inbox record again, and returns their number.
+    async fn delete_rebuilt_ids(&self, consumer: &ConsumerName) -> Result<usize, StoreError>;
+
+    /// Durably adds a running entry to the [audit log](crate::audit), and returns its id.
+    async fn begin_change(&self, change: &Change) -> Result<i64, StoreError>;
+
+    /// Records a change's progress, durably unless it is still running. Returns whether a stop was requested.
+    async fn update_change(&self, id: i64, progress: &Progress) -> Result<bool, StoreError>;
+
+    /// Asks a running change to stop. The first request counts.
+    async fn request_stop(&self, id: i64, operator: &str) -> Result<(), StoreError>;
+
+    /// Returns at most `limit` entries of the audit log, the newest first.
+    async fn changes(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
+
+    /// Durably adds messages that the change with this id is about to discard; see [`DiscardLog`](crate::audit::DiscardLog).
+    async fn add_discarded(&self, id: i64, messages: &[Discarded]) -> Result<(), StoreError>;
+
+    /// Records that the change did not discard the messages with these [numbers](Discarded::number).
+    async fn withdraw_discarded(&self, id: i64, numbers: &[u64]) -> Result<(), StoreError>;
+
+    /// Returns at most `limit` of the messages that a change discarded, in order, after a [number](Discarded::number) or 0. If the
+    /// change is running, has failed or was interrupted, the last ones may still exist.
+    async fn discarded(&self, id: i64, after: u64, limit: usize) -> Result<Vec<Discarded>, StoreError>;
 }
 
 /// What the instances of one subscription did in one minute.

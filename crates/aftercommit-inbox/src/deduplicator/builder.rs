@@ -13,7 +13,7 @@ use super::{Deduplicator, Shared};
 use crate::error::ConsumerError;
 use crate::lane::sessions::Sessions;
 use crate::metrics::Metrics;
-use crate::retention::{Retention, RetentionStore};
+use crate::retention::Retention;
 use crate::settings::{DEFAULT_DEADLINE, Settings};
 use crate::store::InboxStore;
 
@@ -27,7 +27,7 @@ pub struct DeduplicatorBuilder<S> {
     consumer: String,
     lanes: Option<usize>,
     deadline: Duration,
-    retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+    retention: Option<Retention>,
 }
 
 impl<S: InboxStore> Deduplicator<S> {
@@ -64,11 +64,8 @@ impl<S: InboxStore> DeduplicatorBuilder<S> {
     ///
     /// The sender's backlog is unknown here, so the retention must exceed the longest time for which it keeps or resends a message.
     #[must_use]
-    pub fn retention(mut self, retention: impl Into<Retention>) -> Self
-    where
-        S: RetentionStore,
-    {
-        self.retention = Some((retention.into(), self.store.clone()));
+    pub fn retention(mut self, retention: impl Into<Retention>) -> Self {
+        self.retention = Some(retention.into());
         self
     }
 
@@ -89,15 +86,9 @@ impl<S: InboxStore> DeduplicatorBuilder<S> {
         store.check().await?;
         let metrics = Metrics::new(&subscription.consumer, BROKER);
         let stop = CancellationToken::new();
-        if let Some((retention, records)) = retention {
+        if let Some(retention) = retention {
             retention.check(&subscription.consumer)?;
-            records.check_retention().await?;
-            let progress = store.progress_store().ok_or_else(|| ConfigError::Invalid {
-                what: "the inbox retention",
-                reason: "the store cannot record progress; implement InboxStore::progress_store".to_owned(),
-            })?;
-            progress.check().await?;
-            pruning::spawn(retention, records, progress, &subscription, metrics.clone(), stop.clone());
+            pruning::spawn(retention, store.clone(), &subscription, metrics.clone(), stop.clone());
         }
         Ok(Deduplicator(Arc::new(Shared {
             sessions: Sessions::new(&*store, true),

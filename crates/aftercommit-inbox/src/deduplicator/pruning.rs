@@ -10,27 +10,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::environment;
 use crate::metrics::Metrics;
-use crate::retention::{ProgressReport, ProgressStore, Pruner, Retention, RetentionStore};
+use crate::retention::{ProgressReport, Pruner, Retention, RetentionStore};
 
 /// In place of a broker, in metric labels and `inbox_sources`.
 pub(super) const BROKER: &str = "none";
 
 pub(super) fn spawn(
     retention: Retention,
-    records: Arc<dyn RetentionStore>,
-    progress: Arc<dyn ProgressStore>,
+    store: Arc<dyn RetentionStore>,
     subscription: &Subscription,
     metrics: Arc<Metrics>,
     stop: CancellationToken,
 ) {
     let interval = retention.report_interval();
-    let mut pruner = Pruner::new(retention, records, subscription, BROKER, metrics, stop.clone());
+    let mut pruner = Pruner::new(retention, Arc::clone(&store), subscription, BROKER, metrics, stop.clone());
     let mut report = ProgressReport::first(subscription, BROKER, Some(retention));
     report.expires_in = interval * 3;
     environment::spawn(async move {
         loop {
             report.prune_interval = pruner.request();
-            let recorded = progress.record(&report).await.map_err(|error| chain(&error));
+            let recorded = store.record_progress(&report).await.map_err(|error| chain(&error));
             // The first report only reads the database's clock.
             let is_first = report.consumed_through.is_none();
             if let Ok(recorded) = &recorded {

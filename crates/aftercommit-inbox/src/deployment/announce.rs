@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::{
-    Broker, BrokerIdentity, ConfigError, ConsumerName, Fault, History, StoreError, Subscription, chain, inert,
+    Broker, BrokerIdentity, ConfigError, ConsumerName, History, StoreError, Subscription, inert,
 };
 
+use super::Deployment;
 use super::replacement::predecessors;
-use super::{Deployment, DeploymentStore};
 use crate::error::ConsumerError;
+use crate::failures::admin::retry_conflicts;
 use crate::store::InboxStore;
 use crate::store::erased::AnyStore;
 
@@ -29,8 +30,8 @@ pub enum Queues {
 /// their sources, so that a refused name leaves no queue behind. `aftercommit::Service` does that.
 ///
 /// # Errors
-/// [`ConsumerError`] if a name would select another consumer's records, or if a subscription starts at new messages and it cannot
-/// be found out whether its consumer is new.
+/// [`ConsumerError`] if a name would select another consumer's records, or if a server fails. Call
+/// [`InboxStore::check`] first, whose error names a missing table or privilege with its fix.
 ///
 /// # Cancel safety
 /// Cancel safe: another call adds the remaining records.
@@ -51,48 +52,15 @@ pub(crate) struct Announcement {
     pub(super) histories: Vec<Option<History>>,
 }
 
-pub(crate) enum Announced {
-    Recorded(Announcement),
-    /// The store has no [`DeploymentStore`].
-    Unsupported,
-    /// Nothing can be recorded, and the start does not depend on the record.
-    Failed(StoreError),
-}
-
 impl Announcement {
     pub(crate) async fn of(
         store: &dyn AnyStore,
         broker: &dyn Broker,
         subscriptions: &[Subscription],
         queues: Queues,
-    ) -> Result<Announced, ConsumerError> {
-        let needs_record = subscriptions.iter().any(|it| it.starts_at_new_messages);
-        let control = store.consumer_control();
-        let Some(deployments) = control.as_ref().and_then(|control| control.deployments()) else {
-            let what = "the store cannot record that a consumer has started at new messages; implement ConsumerControl::deployments";
-            return if needs_record {
-                Err(StoreError::new(Fault::Schema, what).into())
-            } else {
-                Ok(Announced::Unsupported)
-            };
-        };
-        match Self::add_new(store, deployments, broker, subscriptions, queues).await {
-            // An outage is retried, so that no start skips the comparison by chance.
-            Err(ConsumerError::Store(error)) if !needs_record && error.fault() != Fault::Unavailable => {
-                Ok(Announced::Failed(error))
-            }
-            announced => announced.map(Announced::Recorded),
-        }
-    }
-
-    async fn add_new(
-        store: &dyn AnyStore,
-        deployments: &dyn DeploymentStore,
-        broker: &dyn Broker,
-        subscriptions: &[Subscription],
-        queues: Queues,
     ) -> Result<Self, ConsumerError> {
-        let known = deployments.all().await?;
+        let control = store.consumer_control();
+        let known = control.deployments().await?;
         subscriptions.iter().try_for_each(|subscription| check_name(&known, subscription))?;
         let mut histories = vec![None; subscriptions.len()];
         let mut has_added = false;
@@ -107,12 +75,7 @@ impl Announcement {
                 record.replace_queue(queue);
             }
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
-            let has_run = has_record
-                || match has_inbox(store, &subscription.consumer).await {
-                    Err(error) if subscription.starts_at_new_messages => return Err(error.into()),
-                    // An inbox that cannot be read counts as empty, which can only add a warning here.
-                    found => found.unwrap_or(false),
-                };
+            let has_run = has_record || has_inbox(store, &subscription.consumer).await?;
             if has_run {
                 warn_of_other_sources(&known, subscription, subscriptions, &identity);
             } else {
@@ -126,31 +89,24 @@ impl Announcement {
                 let was_read = was_read(broker, subscription, history.as_ref(), queues).await;
                 // Another instance may have started since the records were read.
                 let is_own = |it: &Deployment| it.is_of(subscription, broker.product());
-                if was_read && !deployments.all().await?.iter().any(is_own) {
+                if was_read && !control.deployments().await?.iter().any(is_own) {
                     warn_of_other_database(subscription);
                 }
                 record.skips_history = subscription.starts_at_new_messages && !was_read;
                 record.possible_originals = possible_originals(&known, &record, subscriptions);
             }
-            deployments.add(&record).await?;
+            retry_conflicts(|| control.add_deployment(&record)).await?;
             has_added = true;
         }
         // Another instance's record may have been first.
-        let records = if has_added { deployments.all().await? } else { known };
+        let records = if has_added { control.deployments().await? } else { known };
         Ok(Self { records, histories })
     }
 }
 
 /// Whether the inbox shows that the consumer has handled a message.
 pub(crate) async fn has_inbox(store: &dyn AnyStore, consumer: &ConsumerName) -> Result<bool, StoreError> {
-    if !store.is_empty_for(consumer).await? {
-        return Ok(true);
-    }
-    match store.pruned_through(consumer).await {
-        // A consumer without a retention needs no access to that table.
-        Err(error) if !error.is_retryable() => Ok(false),
-        pruned => pruned.map(|time| time.is_some()),
-    }
+    Ok(!store.is_empty_for(consumer).await? || store.pruned_through(consumer).await?.is_some())
 }
 
 /// Refuses a name under which the consumer would leave its own inbox, or take another's name.
@@ -230,8 +186,4 @@ fn warn_of_other_sources(
             inert(&earlier.broker),
         );
     }
-}
-
-pub(super) fn warn_of_missing_record(error: &StoreError) {
-    tracing::warn!(error = %inert(chain(error)), "failed to record the deployment, so a rename or another change may not be noticed");
 }

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use aftercommit_core::{
     Broker, BrokerError, ConfigError, Progress, Severity, Signal, SourceState, StoreError, Subscription,
-    chain, inert, unless_inaccessible,
+    chain, inert,
 };
 use tokio::time::{Instant, sleep};
 
 use super::Deployment;
-use super::replacement::replaced_queues;
+use super::replacement::{Replacement, replaced_queues};
 use crate::Running;
 use crate::control::{ConsumerControl, InstanceState};
 use crate::error::ConsumerError;
 use crate::failures::Scope;
 use crate::failures::admin::FailureAdmin;
-use crate::retention::ProgressStore;
+use crate::retention::RetentionStore;
 use crate::store::InboxStore;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ const USUAL_DEPLOY: Duration = Duration::from_secs(45);
 /// # use std::sync::Arc;
 /// # use aftercommit_core::{Broker, Subscription};
 /// # use aftercommit_inbox::{Consumer, ConsumerError, InboxStore, deployment::BrokerMove};
-/// # async fn example<S: InboxStore>(store: S, consumer: Consumer<S>, old: Arc<dyn Broker>, new: Arc<dyn Broker>, orders: Subscription)
+/// # async fn example<S: InboxStore + Clone>(store: S, consumer: Consumer<S>, old: Arc<dyn Broker>, new: Arc<dyn Broker>, orders: Subscription)
 /// # -> Result<(), ConsumerError> {
 /// use aftercommit_inbox::shutdown_signal;
 ///
@@ -64,9 +64,9 @@ pub struct BrokerMove {
     queues: Vec<Queue>,
     /// Down while the move needs an operator.
     signal: Signal,
-    control: Option<Arc<dyn ConsumerControl>>,
-    failures: Option<Arc<dyn FailureAdmin>>,
-    progress: Option<Arc<dyn ProgressStore>>,
+    control: Arc<dyn ConsumerControl>,
+    failures: Arc<dyn FailureAdmin>,
+    progress: Arc<dyn RetentionStore>,
 }
 
 struct Queue {
@@ -88,7 +88,7 @@ impl BrokerMove {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
-    pub async fn plan<S: InboxStore>(
+    pub async fn plan<S: InboxStore + Clone>(
         store: &S,
         broker: &Arc<dyn Broker>,
         previous: Option<Arc<dyn Broker>>,
@@ -104,19 +104,14 @@ impl BrokerMove {
         let control = store.consumer_control();
         let identity = broker.identity();
         let previous = previous.filter(|it| it.identity().differs_from(&identity));
-        let records = match control.as_ref().and_then(|control| control.deployments()) {
-            // A process without consumers needs no access to the records.
-            Some(deployments) if !subscriptions.is_empty() => deployments.all().await,
-            _ => Ok(Vec::new()),
-        };
+        let records = control.deployments().await?;
         let Some(previous) = previous else {
-            // The consumer's start warns if the records are not accessible.
-            replaced_queues(&unless_inaccessible(records)?, subscriptions, &identity, None)?;
+            replaced_queues(&records, subscriptions, &identity, None)?;
             return Ok(None);
         };
         let mut queues = Vec::new();
-        for (index, record) in
-            replaced_queues(&records?, subscriptions, &identity, Some(&previous.identity()))?
+        for Replacement { queue: record, successor: index } in
+            replaced_queues(&records, subscriptions, &identity, Some(&previous.identity()))?
         {
             let mut old = subscriptions[index].clone();
             old.source.clone_from(&record.source);
@@ -133,7 +128,7 @@ impl BrokerMove {
             signal: Signal::up("move to another broker"),
             control,
             failures: store.failure_admin(),
-            progress: store.progress_store(),
+            progress: Arc::new(store.clone()),
         }))
     }
 
@@ -274,10 +269,10 @@ impl BrokerMove {
     /// Returns what it must wait for.
     async fn retire(&self, Queue { record, index, old, .. }: &Queue) -> Result<Option<String>, StoreError> {
         let new = &self.subscriptions[*index];
-        let Some(control) = &self.control else { return Ok(None) };
+        let control = &self.control;
         // Stored failures belong to a source's name, so under the same name they are in place already.
         if old.source != new.source {
-            let instances = unless_inaccessible(control.instances(Some(&old.consumer)).await)?;
+            let instances = control.instances(Some(&old.consumer)).await?;
             let mut readers = instances
                 .iter()
                 .filter(|it| it.source == old.source && it.state != InstanceState::Unresponsive);
@@ -285,35 +280,31 @@ impl BrokerMove {
                 return Ok(Some(format!("the instance {} still reads {}", reader.process(), old.source)));
             }
             self.move_failures(old, new).await?;
-            if let Some(facts) = control.facts() {
-                unless_inaccessible(facts.forget_source(&old.consumer, &old.source).await)?;
-            }
+            control.forget_source(&old.consumer, &old.source).await?;
         }
-        if let Some(progress) = &self.progress {
-            unless_inaccessible(progress.forget(&old.consumer, &record.broker, &old.source).await)?;
-        }
-        let Some(deployments) = control.deployments() else { return Ok(None) };
+        self.progress.forget_progress(&old.consumer, &record.broker, &old.source).await?;
         let identity = self.broker.identity();
         let is_on_previous = |it: &Deployment| it.is_of(new, &identity.kind) && it.precedes(new, &identity);
         if !record.is_of(new, &identity.kind) {
             // Without a service, the new source may have no record yet.
             let mut successor = Deployment::announced(new, &identity.kind);
             successor.replace_queue(record);
-            deployments.add(&successor).await?;
-            deployments.forget(record).await?;
-        } else if deployments.all().await?.iter().any(is_on_previous) {
+            control.add_deployment(&successor).await?;
+            control.forget_deployment(record).await?;
+        } else if control.deployments().await?.iter().any(is_on_previous) {
             // The same queue in another database has the same record, which another instance may have updated.
-            deployments.replace(&Deployment { broker_names: identity.names, ..record.clone() }).await?;
+            control
+                .replace_deployment(&Deployment { broker_names: identity.names, ..record.clone() })
+                .await?;
         }
         Ok(None)
     }
 
     async fn move_failures(&self, old: &Subscription, new: &Subscription) -> Result<(), StoreError> {
-        let Some(failures) = &self.failures else { return Ok(()) };
         let mut after = 0;
         let mut moved = 0;
         loop {
-            let rows = failures.hand_over_rows(&Scope::of(old), &Scope::of(new), after).await?;
+            let rows = self.failures.hand_over_rows(&Scope::of(old), &Scope::of(new), after).await?;
             let Some(last) = rows.last() else { return Ok(()) };
             after = *last;
             moved += rows.len();

@@ -25,23 +25,18 @@ pub async fn declare<S: InboxStore>(
     subscription: &Subscription,
 ) -> Result<(), ConsumerError> {
     let control = store.consumer_control();
-    if has_run(control.as_deref(), broker, subscription).await? && is_missing(broker, subscription).await? {
+    if has_run(&*control, broker, subscription).await? && is_missing(broker, subscription).await? {
         Recorder::new(control, broker, subscription).record(&[Loss::of_source()]).await;
     }
     Ok(broker.declare(subscription).await?)
 }
 
-/// The consumer's start warns if the records can never be read.
 async fn has_run(
-    control: Option<&dyn ConsumerControl>,
+    control: &dyn ConsumerControl,
     broker: &dyn Broker,
     subscription: &Subscription,
 ) -> Result<bool, StoreError> {
-    let Some(store) = control.and_then(ConsumerControl::deployments) else { return Ok(false) };
-    let records = match store.all().await {
-        Err(error) if error.is_retryable() => return Err(error),
-        records => records.unwrap_or_default(),
-    };
+    let records = control.deployments().await?;
     let mut own = records.iter().filter(|record| record.is_of(subscription, broker.product()));
     Ok(own.any(|record| record.has_run() && !record.precedes(subscription, &broker.identity())))
 }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError, chain, inert};
+use aftercommit_core::{ConsumerName, MessageId, StoreError, chain, inert};
 use tokio_util::sync::CancellationToken;
 
-use super::DeploymentStore;
 use crate::control::ConsumerControl;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,17 +20,12 @@ pub(crate) struct Rebuild {
 impl Rebuild {
     /// Returns the consumer's rebuild, if one is in progress.
     pub(crate) async fn find(
-        control: Option<Arc<dyn ConsumerControl>>,
+        control: Arc<dyn ConsumerControl>,
         consumer: &ConsumerName,
     ) -> Result<Option<Arc<Self>>, StoreError> {
-        let Some(control) = control else { return Ok(None) };
+        let is_rebuilding = control.is_rebuilding(consumer).await?;
         let rebuild = Self { control, consumer: consumer.clone(), finished: CancellationToken::new() };
-        Ok(rebuild.store()?.is_rebuilding(consumer).await?.then(|| Arc::new(rebuild)))
-    }
-
-    fn store(&self) -> Result<&dyn DeploymentStore, StoreError> {
-        let what = "the store cannot rebuild; implement or forward ConsumerControl::deployments";
-        self.control.deployments().ok_or_else(|| StoreError::new(Fault::Schema, what))
+        Ok(is_rebuilding.then(|| Arc::new(rebuild)))
     }
 
     pub(crate) fn is_finished(&self) -> bool {
@@ -40,7 +34,7 @@ impl Rebuild {
 
     /// Returns those of `ids` that had been handled before the rebuild.
     pub(crate) async fn select(&self, ids: &[&MessageId]) -> Result<Vec<String>, StoreError> {
-        self.store()?.ids_to_rebuild(&self.consumer, ids).await
+        self.control.ids_to_rebuild(&self.consumer, ids).await
     }
 
     /// Deletes the ids that have been handled again, until none remains or the run stops.
@@ -64,8 +58,7 @@ impl Rebuild {
 
     /// Returns whether ids remain.
     async fn delete_rebuilt(&self, stop: &CancellationToken) -> Result<bool, StoreError> {
-        let store = self.store()?;
-        while !stop.is_cancelled() && store.delete_rebuilt_ids(&self.consumer).await? > 0 {}
-        store.is_rebuilding(&self.consumer).await
+        while !stop.is_cancelled() && self.control.delete_rebuilt_ids(&self.consumer).await? > 0 {}
+        self.control.is_rebuilding(&self.consumer).await
     }
 }

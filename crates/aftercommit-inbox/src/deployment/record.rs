@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Stage {
-    /// An earlier release has reported its progress, so only its consumer, broker and source are known.
+    /// It has no record, but its progress was reported, so only its consumer, broker and source are known.
     #[default]
     Reported,
     /// Its first start has begun, and it has handled nothing.
@@ -206,7 +206,7 @@ impl Deployment {
             && (self.source == other.source || self.known_bindings().iter().any(overlaps))
     }
 
-    /// Earlier releases record no bindings, but [`Subscription::topic`] names its queue after the exchange.
+    /// A source that was only reported has no recorded bindings, but [`Subscription::topic`] names its queue after the exchange.
     pub(super) fn known_bindings(&self) -> Vec<Binding> {
         if self.stage == Stage::Reported {
             let topic = self.source.strip_suffix(&format!(".{}", self.consumer));

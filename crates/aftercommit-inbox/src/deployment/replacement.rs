@@ -17,52 +17,89 @@ pub(super) fn predecessors<'a>(
     same_name.map_or_else(|| all.collect(), |queue| vec![queue])
 }
 
-/// Returns each queue to drain, with the index of the subscription that replaces it. Without a `previous` broker, such a queue is an
-/// error.
+/// A queue to drain.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replacement<'a> {
+    pub(super) queue: &'a Deployment,
+    /// The index of the subscription that replaces it.
+    pub(super) successor: usize,
+}
+
+/// Returns each queue to drain. Without a `previous` broker, such a queue is an error.
 pub(super) fn replaced_queues<'a>(
     records: &'a [Deployment],
     subscriptions: &[Subscription],
     broker: &BrokerIdentity,
     previous: Option<&BrokerIdentity>,
-) -> Result<Vec<(usize, &'a Deployment)>, ConfigError> {
-    let mut replaced = Vec::<(usize, &Deployment)>::new();
-    let mut additions = Vec::new();
-    for (index, new) in subscriptions.iter().enumerate().filter(|(_, it)| !it.is_draining) {
-        let queues = predecessors(records, new, broker);
-        let has_past = |it: &Deployment| it.has_run() || it.original_source.is_some();
-        if queues.is_empty() && !records.iter().any(|it| it.is_of(new, &broker.kind) && has_past(it)) {
-            additions.push(new);
+) -> Result<Vec<Replacement<'a>>, ConfigError> {
+    let mut replacements = Vec::new();
+    let mut new_sources = Vec::new();
+    for (successor, subscription) in subscriptions.iter().enumerate() {
+        if subscription.is_draining {
+            continue;
+        }
+        let queues = predecessors(records, subscription, broker);
+        if queues.is_empty() && !has_past(records, subscription, broker) {
+            new_sources.push(subscription);
         }
         for queue in queues {
-            check(queue, new, broker, previous)?;
-            if let Some((other, other_queue)) = replaced.iter().find(|it| it.0 == index || it.1 == queue) {
-                let reason = format!(
-                    "{} would replace it, but {} replaces {}, and stored failures and sequences follow one queue to one source; give \
-                     each topic one queue before the move",
-                    new.source,
-                    subscriptions[*other].source,
-                    inert(&other_queue.source),
-                );
-                return Err(refusal(queue, &reason));
-            }
-            replaced.push((index, queue));
+            let replacement = Replacement { queue, successor };
+            require_drainable(queue, subscription, broker, previous)?;
+            require_one_to_one(replacement, &replacements, subscriptions)?;
+            replacements.push(replacement);
         }
     }
-    // A renamed topic cannot be told from an additional one, and its messages could overtake those in the queue.
-    for queue in records.iter().filter(|record| replaced.iter().all(|it| it.1 != *record)) {
-        if let Some(new) = additions.iter().find(|it| queue.is_queue_elsewhere(it, broker)) {
-            let reason = format!(
-                "its new source {} on {broker} does not have the name of that queue or its topic; keep the name during a move, and \
-                 rename it in a separate deploy, or give an additional source its own consumer name. {ABANDON}",
-                new.source
-            );
-            return Err(refusal(queue, &reason));
+    for record in records {
+        let is_replaced = replacements.iter().any(|replacement| replacement.queue == record);
+        if !is_replaced {
+            require_no_rename(record, &new_sources, broker)?;
         }
     }
-    Ok(replaced)
+    Ok(replacements)
 }
 
-fn check(
+/// Whether the subscription has run on this broker, or has already taken a queue's place there.
+fn has_past(records: &[Deployment], subscription: &Subscription, broker: &BrokerIdentity) -> bool {
+    let mut own = records.iter().filter(|record| record.is_of(subscription, &broker.kind));
+    own.any(|record| record.has_run() || record.original_source.is_some())
+}
+
+fn require_one_to_one(
+    new: Replacement<'_>,
+    earlier: &[Replacement<'_>],
+    subscriptions: &[Subscription],
+) -> Result<(), ConfigError> {
+    let overlapping =
+        earlier.iter().find(|other| other.successor == new.successor || other.queue == new.queue);
+    let Some(other) = overlapping else { return Ok(()) };
+    let reason = format!(
+        "{} would replace it, but {} replaces {}, and stored failures and sequences follow one queue to one source; give \
+         each topic one queue before the move",
+        subscriptions[new.successor].source,
+        subscriptions[other.successor].source,
+        inert(&other.queue.source),
+    );
+    Err(refusal(new.queue, &reason))
+}
+
+/// A renamed topic cannot be told from an additional one, and its messages could overtake those in the queue.
+fn require_no_rename(
+    queue: &Deployment,
+    new_sources: &[&Subscription],
+    broker: &BrokerIdentity,
+) -> Result<(), ConfigError> {
+    let Some(new) = new_sources.iter().find(|new| queue.is_queue_elsewhere(new, broker)) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "its new source {} on {broker} does not have the name of that queue or its topic; keep the name during a move, and \
+         rename it in a separate deploy, or give an additional source its own consumer name. {ABANDON}",
+        new.source
+    );
+    Err(refusal(queue, &reason))
+}
+
+fn require_drainable(
     queue: &Deployment,
     new: &Subscription,
     broker: &BrokerIdentity,

@@ -8,19 +8,19 @@ use aftercommit_core::{
     chain,
 };
 
-use super::announce::{Announced, Announcement, warn_of_missing_record};
+use super::announce::Announcement;
 use super::replacement::replaced_queues;
-use super::{Deployment, DeploymentStore, Queues, Stage, changes};
+use super::{Deployment, Queues, Stage, changes};
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::error::ConsumerError;
+use crate::failures::admin::retry_conflicts;
 use crate::settings::Settings;
 
 /// The records of one call of [`Consumer::start_all`](crate::Consumer::start_all).
 pub(crate) struct Startup {
-    control: Option<Arc<dyn ConsumerControl>>,
-    /// `None` if the database cannot record deployments.
-    announcement: Option<Announcement>,
+    control: Arc<dyn ConsumerControl>,
+    announcement: Announcement,
     /// Those that differ from the stored ones.
     changed: Vec<Deployment>,
 }
@@ -39,25 +39,16 @@ impl Startup {
         broker: &dyn Broker,
         subscriptions: &[Subscription],
     ) -> Result<Self, ConsumerError> {
-        let announced = Announcement::of(&*consumer.store, broker, subscriptions, Queues::MayExist).await?;
-        let announcement = match announced {
-            Announced::Recorded(announcement) => Some(announcement),
-            Announced::Unsupported => None,
-            Announced::Failed(error) => {
-                warn_of_missing_record(&error);
-                None
-            }
-        };
-        if let Some(Announcement { records, .. }) = &announcement {
-            replaced_queues(records, subscriptions, &broker.identity(), None)?;
-        }
+        let announcement =
+            Announcement::of(&*consumer.store, broker, subscriptions, Queues::MayExist).await?;
+        replaced_queues(&announcement.records, subscriptions, &broker.identity(), None)?;
         Ok(Self { control: consumer.store.consumer_control(), announcement, changed: Vec::new() })
     }
 
     /// Returns the new name of a renamed consumer, if that has an inbox of its own because it was first deployed as a new consumer.
     pub(crate) fn second_inbox(&self, subscription: &Subscription) -> Option<ConsumerName> {
         let consumer = subscription.consumer.as_str();
-        let records = &self.announcement.as_ref()?.records;
+        let records = &self.announcement.records;
         // The record has the new name after a rollback too.
         let is_new_name = |name: &str| {
             name == subscription.name().as_str()
@@ -75,7 +66,7 @@ impl Startup {
 
     /// Returns the name of the first queue that the subscription's source has replaced.
     pub(crate) fn original_source(&self, subscription: &Subscription, broker: &dyn Broker) -> Option<String> {
-        let records = &self.announcement.as_ref()?.records;
+        let records = &self.announcement.records;
         records.iter().find(|it| it.is_of(subscription, broker.product()))?.original_source.clone()
     }
 
@@ -86,10 +77,7 @@ impl Startup {
         (index, subscription): (usize, &Subscription),
         details: Details<'_>,
     ) -> Result<(), ConsumerError> {
-        let Some(Announcement { records, histories }) = &mut self.announcement else { return Ok(()) };
-        let Some(store) = self.control.as_ref().and_then(|control| control.deployments()) else {
-            return Ok(());
-        };
+        let Announcement { records, histories } = &mut self.announcement;
         let before = records.iter().find(|record| record.is_of(subscription, broker.product()));
         // A late instance must not restore the record that another has retired.
         let Some(before) = before.filter(|_| !subscription.is_draining) else { return Ok(()) };
@@ -105,7 +93,7 @@ impl Startup {
             };
             now.is_queue = is_queue(&history);
             now.skips_history &= subscription.starts_at_new_messages;
-            begin(store, broker, subscription, history, &mut now).await?;
+            begin(&*self.control, broker, subscription, history, &mut now).await?;
         }
         let is_looked_up = |ids: &String| *ids == now.ids || Some(ids) == former_ids.as_ref();
         if !now.earlier_ids.iter().all(is_looked_up) {
@@ -138,14 +126,8 @@ impl Startup {
 
     /// Stores the records. It must precede the first message, because a consumer that stayed announced would skip to the end again.
     pub(crate) async fn finish(self) -> Result<(), ConsumerError> {
-        let Some(store) = self.control.as_ref().and_then(|control| control.deployments()) else {
-            return Ok(());
-        };
         for record in &self.changed {
-            match store.replace(record).await {
-                Err(error) if !record.skips_history => warn_of_missing_record(&error),
-                recorded => recorded?,
-            }
+            retry_conflicts(|| self.control.replace_deployment(record)).await?;
         }
         Ok(())
     }
@@ -227,7 +209,7 @@ pub(crate) fn rebuild_obstacle(consumer: &AnyConsumer) -> Option<String> {
 
 /// The first start of a subscription: says whether it gets the source's history, and skips that if it should.
 async fn begin(
-    store: &dyn DeploymentStore,
+    control: &dyn ConsumerControl,
     broker: &dyn Broker,
     subscription: &Subscription,
     history: Result<History, BrokerError>,
@@ -246,7 +228,7 @@ async fn begin(
                 "{name} is new on {source}, a queue without history: it gets only what was published since the queue was declared"
             );
         }
-        History::Log(log) if record.skips_history => skip_history(store, broker, subscription, log).await?,
+        History::Log(log) if record.skips_history => skip_history(control, broker, subscription, log).await?,
         History::Log(log) => {
             record.first_messages = log.partitions.iter().map(|it| (it.name.clone(), it.first)).collect();
             // After a change of broker, the consumer is not new: it continues where its queue ended.
@@ -292,13 +274,13 @@ fn log_history(subscription: &Subscription, log: &Log) {
 /// The ends were read before this second reading of the record. While that is still only announced, no instance has handled a message,
 /// so the ends precede the consumer's first start however late they are applied.
 async fn skip_history(
-    store: &dyn DeploymentStore,
+    control: &dyn ConsumerControl,
     broker: &dyn Broker,
     subscription: &Subscription,
     log: Log,
 ) -> Result<(), ConsumerError> {
     let has_started = async || {
-        let records = store.all().await?;
+        let records = control.deployments().await?;
         Ok::<_, ConsumerError>(
             records.iter().any(|it| it.is_of(subscription, broker.product()) && it.has_run()),
         )

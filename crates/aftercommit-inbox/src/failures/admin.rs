@@ -10,7 +10,7 @@ mod store;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::StoreError;
 use futures_util::{Stream, TryStreamExt as _, stream};
 
 pub use bulk::retry_conflicts;
@@ -59,15 +59,9 @@ impl StoredFailures {
     /// Creates a handle for all consumers of an inbox.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if this kind of store cannot keep failures.
+    /// None: every store keeps failures.
     pub fn new(store: &impl InboxStore) -> Result<Self, StoreError> {
-        let unsupported = || {
-            StoreError::new(
-                Fault::Schema,
-                "this store cannot keep failures; use letters::DeadLetters for those at the broker",
-            )
-        };
-        store.failure_admin().map(Self::of).ok_or_else(unsupported)
+        Ok(Self::of(store.failure_admin()))
     }
 
     pub(crate) const fn of(store: Arc<dyn FailureAdmin>) -> Self {
@@ -79,26 +73,6 @@ impl StoredFailures {
     pub const fn retention(mut self, age: std::time::Duration) -> Self {
         self.retention = age;
         self
-    }
-
-    /// Whether the failure table exists and the role may read it.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the query fails.
-    pub async fn is_readable(&self) -> Result<bool, StoreError> {
-        self.store.is_readable().await
-    }
-
-    /// Whether the failure table exists. Unlike with [`is_readable`](Self::is_readable), `false` means that no message is stored.
-    ///
-    /// # Errors
-    /// [`Fault::Schema`], with the grant that is missing, if the table may hold rows that the role cannot read.
-    /// Any other [`StoreError`] if the query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn exists(&self) -> Result<bool, StoreError> {
-        self.store.exists().await
     }
 
     /// Returns a page of [`Query::limit`] matches (default: 100), in the order of their last failure or, without one, their

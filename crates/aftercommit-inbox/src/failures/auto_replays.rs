@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError, inert};
+use aftercommit_core::{StoreError, inert};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::poller::MAX_LEASE;
 use super::{
-    AutoReplayStore, FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State,
-    StoredFailures, Trigger, Unfinished,
+    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State, StoredFailures, Trigger,
+    Unfinished,
 };
 use crate::control::ConsumerControl;
 
@@ -31,7 +31,7 @@ pub(crate) struct AutoReplays {
     /// The total of the retry delays.
     retry_time: Duration,
     admin: StoredFailures,
-    control: Option<Arc<dyn ConsumerControl>>,
+    control: Arc<dyn ConsumerControl>,
     has_route: HasRoute,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
@@ -57,17 +57,15 @@ pub(super) struct Triggered {
 }
 
 impl AutoReplays {
-    /// Returns `None` if the store has no [`AutoReplayStore`].
     pub(crate) fn new(
         store: Arc<dyn FailureStore>,
         scope: Scope,
         retry_time: Duration,
         admin: StoredFailures,
-        control: Option<Arc<dyn ConsumerControl>>,
+        control: Arc<dyn ConsumerControl>,
         has_route: HasRoute,
-    ) -> Option<Self> {
-        store.auto_replays()?;
-        Some(Self {
+    ) -> Self {
+        Self {
             store,
             scope,
             retry_time,
@@ -76,12 +74,7 @@ impl AutoReplays {
             has_route,
             provisional: Mutex::default(),
             stored: Notify::new(),
-        })
-    }
-
-    pub(super) fn store(&self) -> Result<&dyn AutoReplayStore, StoreError> {
-        let gone = || StoreError::new(Fault::Schema, "the store no longer supports automatic replays");
-        self.store.auto_replays().ok_or_else(gone)
+        }
     }
 
     pub(crate) fn lacks(&self, route: &MissingRoute) -> bool {
@@ -91,9 +84,9 @@ impl AutoReplays {
     /// When the latest successful call of any instance began. `own` is the one that this instance knows.
     pub(super) async fn last_success(&self, own: Option<Instant>) -> Option<Instant> {
         let asked_at = Instant::now();
-        let Some(control) = &self.control else { return own };
         // The circuit breaker warns if the table cannot be read.
-        let age = control.last_success(&self.scope.consumer, &self.scope.source).await.unwrap_or_default();
+        let age =
+            self.control.last_success(&self.scope.consumer, &self.scope.source).await.unwrap_or_default();
         own.max(age.and_then(|age| asked_at.checked_sub(age)))
     }
 
@@ -123,7 +116,7 @@ impl AutoReplays {
 
     /// Returns the unfinished rows, if all of them are failing, and fewer than `threshold` messages are.
     async fn few_failing(&self, threshold: usize) -> Result<Option<Vec<Unfinished>>, StoreError> {
-        let unfinished = self.store()?.unfinished(&self.scope, threshold).await?;
+        let unfinished = self.store.unfinished(&self.scope, threshold).await?;
         let mut failing = BTreeSet::from_iter(unfinished.iter().map(|it| it.id));
         let provisional = self.provisional.lock().clone();
         failing.extend(provisional.iter().filter(|(_, (_, state))| *state == State::Dead).map(|(id, _)| id));
@@ -154,7 +147,7 @@ impl AutoReplays {
     /// Reads the triggers. Cancel safe.
     pub(super) async fn read(&self) -> Result<Triggered, StoreError> {
         let mut triggered = Triggered::default();
-        for trigger in self.store()?.triggers(&self.scope).await? {
+        for trigger in self.store.triggers(&self.scope).await? {
             match &trigger {
                 Trigger::Traffic => triggered.provisional = self.read_provisional().await?,
                 Trigger::Route(route) if self.lacks(route) => triggered.other_routes.push(trigger),
@@ -173,7 +166,7 @@ impl AutoReplays {
     }
 
     async fn read_provisional(&self) -> Result<Vec<Provisional>, StoreError> {
-        let rows = self.store()?.pending(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
+        let rows = self.store.pending_replays(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
         let read_at = Instant::now();
         let with_time = |mut row: PendingReplay| {
             // Otherwise traffic would shorten the retry policy. After its total time, messages of the key that never succeed must not
@@ -192,7 +185,7 @@ impl AutoReplays {
         if rows.is_empty() {
             return Ok(());
         }
-        self.store()?.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
+        self.store.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
     }
 
     /// Leaves the dead letters that `dlq replay --skip-overtaken` would keep to the operator, and returns the other rows. `blocked`
@@ -207,7 +200,7 @@ impl AutoReplays {
             return Ok(rows);
         }
         // Those dead letters then have an objection.
-        let changed = self.store()?.keep_changed_keys(&self.scope, &rows).await?;
+        let changed = self.store.keep_changed_keys(&self.scope, &rows).await?;
         let objections = self.admin.objections(dead).await?;
         let mut kept = Vec::new();
         rows.retain(|row| {
@@ -221,7 +214,7 @@ impl AutoReplays {
         });
         let with_trigger = Vec::from_iter(kept.iter().copied().filter(|id| !changed.contains(id)));
         if !with_trigger.is_empty() {
-            self.store()?.remove_triggers(&with_trigger).await?;
+            self.store.remove_triggers(&with_trigger).await?;
         }
         self.report_kept(&kept);
         Ok(rows)
@@ -229,7 +222,7 @@ impl AutoReplays {
 
     /// Leaves the dead letters to the operator whose ordering key this instance has changed.
     pub(super) async fn keep_changed_keys(&self, rows: &[PendingReplay]) -> Result<(), StoreError> {
-        self.report_kept(&self.store()?.keep_changed_keys(&self.scope, rows).await?);
+        self.report_kept(&self.store.keep_changed_keys(&self.scope, rows).await?);
         Ok(())
     }
 

@@ -191,7 +191,6 @@ impl Poller {
         let room = limits.rows.min(limits.keys);
         let wanted = storage.schedule.replay.lock().take_if(|_| room > 0);
         let Some(mut wanted) = wanted else { return Ok(()) };
-        let Some(auto_replays) = storage.auto_replays.as_deref() else { return Ok(()) };
         let mut bytes = 0;
         let fitting = wanted.rows.iter().take(room).take_while(|row| {
             let has_room = bytes < limits.bytes;
@@ -213,7 +212,7 @@ impl Poller {
             ..LeaseRequest::default()
         };
         let began = Instant::now();
-        let mut leased = auto_replays.store()?.replay(&storage.scope, &wanted.rows, &request).await?;
+        let mut leased = storage.store.replay(&storage.scope, &wanted.rows, &request).await?;
         if self.leases.is_empty() {
             self.renew_at = began + self.request.duration / 3;
         }

@@ -216,7 +216,7 @@ pub struct Transition {
     pub gap: Option<Gap>,
     /// The error of a transient failure that spent no attempt, in the form of [`Attempt::error`].
     pub error: Option<String>,
-    /// What makes it run again by itself. It is set only for a store that has [automatic replays](super::FailureStore::auto_replays).
+    /// What makes it run again by itself.
     pub trigger: Option<Trigger>,
 }
 

@@ -39,8 +39,8 @@ struct Review<'a> {
 
 /// Runs until the run stops.
 pub(crate) async fn review(context: Arc<Context>) {
-    let Some(storage) = context.storage.as_deref().filter(|storage| storage.expects_rows) else { return };
-    let Some(auto_replays) = storage.auto_replays.as_deref() else { return };
+    let storage = &*context.storage;
+    let Some(auto_replays) = storage.auto_replays.as_deref().filter(|_| storage.expects_rows) else { return };
     let mut review = Review { context: &context, storage, auto_replays, next_key_check: 0 };
     let mut has_warned = false;
     while !context.stop.is_cancelled() {
@@ -88,7 +88,7 @@ impl Review<'_> {
         let has_work = !routes.is_empty() && scope.blocks_keys && !scope.dead_letters_block;
         while has_work && !self.context.stop.is_cancelled() {
             let rows =
-                self.auto_replays.store()?.pending(scope, routes, self.next_key_check, BATCH_ROWS).await?;
+                self.storage.store.pending_replays(scope, routes, self.next_key_check, BATCH_ROWS).await?;
             let Some(last) = rows.last() else { break };
             self.auto_replays.keep_changed_keys(&rows).await?;
             self.next_key_check = last.id + 1;
@@ -126,7 +126,7 @@ impl Review<'_> {
         let mut from = 0;
         while !routes.is_empty() && !self.context.stop.is_cancelled() {
             let mut found =
-                self.auto_replays.store()?.pending(&self.storage.scope, routes, from, BATCH_ROWS).await?;
+                self.storage.store.pending_replays(&self.storage.scope, routes, from, BATCH_ROWS).await?;
             let Some(last) = found.last() else { break };
             from = last.id + 1;
             found.retain(|row| !busy.contains(&row.key_id));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
-use aftercommit_core::{ConfigError, Delivery, RetryPolicy, Subscription};
+use aftercommit_core::{ConfigError, Delivery, Subscription};
 
 use super::auto_replays::AutoReplays;
 use super::blocked_keys::BlockedKeys;
@@ -25,6 +25,7 @@ pub(crate) struct Storage {
     pub(crate) scope: Scope,
     pub(crate) schedule: Arc<Schedule>,
     pub(crate) blocked_keys: Arc<BlockedKeys>,
+    /// `None` in a test, where only the test runs a stored message again.
     pub(crate) auto_replays: Option<Arc<AutoReplays>>,
     /// Whether failed deliveries from the broker become rows.
     pub(crate) stores_failures: bool,
@@ -35,75 +36,40 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Checks the tables and takes their part of the memory budget. They are optional with failures at the broker.
+    /// Takes the rows' part of the memory budget.
     pub(crate) async fn open(
-        store: Option<Arc<dyn FailureStore>>,
+        consumer: &AnyConsumer,
         subscription: &mut Subscription,
         settings: &Settings,
-    ) -> Result<Option<Self>, ConsumerError> {
+    ) -> Result<Self, ConsumerError> {
         let stores_failures = !subscription.has_failures_at_broker();
-        let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.into() }.into());
         if !stores_failures && subscription.retry.dead_letters_block() {
             let reason =
-                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database";
-            return invalid("blocking_dead_letters", reason);
+                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database"
+                    .to_owned();
+            return Err(ConfigError::Invalid { what: "blocking_dead_letters", reason }.into());
         }
-        let Some(store) = store else {
-            let reason =
-                "the store has no failure table; implement InboxStore::failure_store, or remove the call";
-            return if stores_failures { invalid("failures_in_database", reason) } else { Ok(None) };
-        };
-        match store.check().await {
-            Err(error) if !stores_failures && !error.is_retryable() => return Ok(None),
-            checked => checked?,
-        }
+        let store = consumer.store.failure_store();
         // Dead letters count, because they can be replayed at any time.
         let expects_rows = stores_failures || !store.totals(&subscription.consumer).await?.rows.is_empty();
         let budget = subscription.memory_budget.get_or_insert(DEFAULT_MEMORY_BUDGET);
         let max_bytes = *budget / 4;
         *budget -= if expects_rows { max_bytes } else { 0 };
+
         let mut scope = Scope::of(subscription);
         scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
-        let (schedule, blocked_keys) = Default::default();
-        Ok(Some(Self {
+        let is_test = settings.hooks.test.is_some();
+        let auto_replays = (!is_test).then(|| Arc::new(auto_replays(consumer, &store, &scope, subscription)));
+        Ok(Self {
             store,
             scope,
-            schedule,
-            blocked_keys,
-            auto_replays: None,
+            schedule: Arc::default(),
+            blocked_keys: Arc::default(),
+            auto_replays,
             stores_failures,
             expects_rows,
             max_bytes,
-        }))
-    }
-
-    /// Lets stored messages run again by themselves, if the store can.
-    pub(crate) fn with_auto_replays(self, consumer: &AnyConsumer, retry: &RetryPolicy) -> Self {
-        // In a test, only the test runs a stored message again.
-        let admin = consumer
-            .store
-            .failure_admin()
-            .map(StoredFailures::of)
-            .filter(|_| consumer.settings.hooks.test.is_none());
-        let Some(mut admin) = admin else { return self };
-        if let Some(age) = consumer.retention_age() {
-            admin = admin.retention(age);
-        }
-        let mode = Arc::clone(&consumer.mode);
-        let has_route = Box::new(move |route: &MissingRoute| {
-            // After a panic, the route counts as missing, which runs nothing.
-            catch(|| mode.has_route(route.event_type.as_deref(), route.version.as_deref())).unwrap_or(false)
-        });
-        let control = consumer.store.consumer_control();
-        let auto_replays = AutoReplays::new(
-            Arc::clone(&self.store),
-            self.scope.clone(),
-            retry.longest(),
-            admin,
-            control,
-            has_route,
-        );
-        Self { auto_replays: auto_replays.map(Arc::new), ..self }
+        })
     }
 
     pub(crate) fn for_run(&self) -> Arc<Self> {
@@ -114,6 +80,32 @@ impl Storage {
     pub(crate) fn stores(&self, deliveries: &[Delivery]) -> bool {
         self.stores_failures || stored_rows(deliveries).next().is_some()
     }
+}
+
+fn auto_replays(
+    consumer: &AnyConsumer,
+    store: &Arc<dyn FailureStore>,
+    scope: &Scope,
+    subscription: &Subscription,
+) -> AutoReplays {
+    let mut admin = StoredFailures::of(consumer.store.failure_admin());
+    if let Some(age) = consumer.retention_age() {
+        admin = admin.retention(age);
+    }
+    let mode = Arc::clone(&consumer.mode);
+    let has_route = Box::new(move |route: &MissingRoute| {
+        // After a panic, the route counts as missing, which runs nothing.
+        catch(|| mode.has_route(route.event_type.as_deref(), route.version.as_deref())).unwrap_or(false)
+    });
+    let control = consumer.store.consumer_control();
+    AutoReplays::new(
+        Arc::clone(store),
+        scope.clone(),
+        subscription.retry.longest(),
+        admin,
+        control,
+        has_route,
+    )
 }
 
 fn key_function(scope: &Scope, settings: &Settings) -> Option<(String, DeriveKeys)> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::blockage::Blockage;
 use super::record::{KeyId, Record, Scope, State, Transition};
-use super::trigger::AutoReplayStore;
+use super::trigger::{PendingReplay, Trigger, Unfinished};
 
 /// A lane's calls; see [`Session::failures`](crate::Session::failures).
 ///
@@ -50,28 +50,25 @@ pub trait FailureSession: Send {
     /// [`Fault::Aborted`](crate::Fault::Aborted), with nothing deleted, if a handler has ended the transaction.
     async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
 
-    /// Whether a row exists, so that a dead letter is not reported after another instance has handled its message. Default: `true`.
+    /// Whether a row exists, so that a dead letter is not reported after another instance has handled its message.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn contains(&mut self, _row: i64) -> Result<bool, StoreError> {
-        Ok(true)
-    }
+    async fn contains(&mut self, row: i64) -> Result<bool, StoreError>;
 }
 
 /// The calls that distribute due rows among instances; see [`InboxStore::failure_store`](crate::InboxStore::failure_store). Each
 /// takes its own connection.
 ///
+/// Where a retry blocks its key, a dead letter with [`Trigger::Traffic`] must block it too, until it runs or an operator resolves it.
+///
+/// # Errors
+/// Every method returns a [`StoreError`] if a statement fails. A change may then have committed, and can be repeated.
+///
 /// # Cancel safety
 /// Each call is atomic. The leases of a cancelled call expire.
 #[async_trait]
 pub trait FailureStore: Send + Sync {
-    /// Checks the tables and the privileges on them.
-    ///
-    /// # Errors
-    /// [`Fault::Schema`](crate::Fault::Schema), naming the migration or the grant that is missing.
-    async fn check(&self) -> Result<(), StoreError>;
-
     /// Stores messages that have not failed, behind the rows of their keys and as durably as [`FailureSession::store`].
     ///
     /// # Errors
@@ -102,19 +99,44 @@ pub trait FailureStore: Send + Sync {
     /// [`StoreError`] if the query fails.
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError>;
 
-    /// Counts the messages that wait behind failed ones. It reads each of them. The default finds none.
+    /// Counts the messages that wait behind failed ones. It reads each of them.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn blockage(&self, _scope: &Scope) -> Result<Option<Blockage>, StoreError> {
-        Ok(None)
-    }
+    async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError>;
 
-    /// Returns the calls that run stored messages again by themselves. Without them, as by default, every dead letter waits for a
-    /// replay, and a circuit breaker retries a failing message until another one succeeds. A store that wraps another should forward it.
-    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
-        None
-    }
+    /// Returns any `limit` of the source's unfinished rows.
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
+
+    /// Returns each distinct trigger of the source's rows.
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;
+
+    /// Returns the first `limit` rows that have one of these triggers and at least the id `from`, in the order of their ids.
+    async fn pending_replays(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingReplay>, StoreError>;
+
+    /// Makes those of the rows due whose stamp is unchanged and whose key has no owner. One without a route also has to be next in
+    /// its key, after any earlier ones of these rows.
+    ///
+    /// Unless the request has no room, the same commit leases these rows, so that no instance without their route takes them.
+    async fn replay(
+        &self,
+        scope: &Scope,
+        rows: &[PendingReplay],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError>;
+
+    /// Removes the triggers of these dead letters, so that they wait for an operator.
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
+
+    /// Does the same for those of the rows that do not block their key, and whose key the scope's [rule](Scope::key_rule) changes. Their
+    /// next message would not be recorded, so they also count as possibly overtaken from then on. Returns their ids.
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError>;
 }
 
 /// The result of [`FailureStore::pending`].

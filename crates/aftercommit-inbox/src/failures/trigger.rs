@@ -1,12 +1,8 @@
-//! The database interface of the stored messages that run again by themselves.
+//! The stored messages that run again by themselves.
 
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
-use async_trait::async_trait;
-
-use super::record::{KeyId, Scope, State};
-use super::store::{LeaseRequest, Leased};
+use super::record::{KeyId, State};
 
 /// What a stored message waits for, apart from its delay or a replay. Any later failure or replay removes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +54,7 @@ pub struct PendingReplay {
     pub(crate) follows_success: bool,
     /// Whether a message of its key waits.
     pub has_waiting: bool,
-    /// Whether it has an ordering key that was derived by another [rule](Scope::key_rule) than the scope's.
+    /// Whether it has an ordering key that was derived by another [rule](super::Scope::key_rule) than the scope's.
     pub has_other_rule: bool,
     /// What it was when it was read.
     pub stamp: Stamp,
@@ -120,49 +116,4 @@ impl Unfinished {
     pub const fn new(id: i64, state: State, failed_ago: Option<Duration>) -> Self {
         Self { id, state, failed_ago }
     }
-}
-
-/// Finds and runs the rows that were stored with a [`Trigger`]; see [`FailureStore::auto_replays`](super::FailureStore::auto_replays).
-///
-/// Where a retry blocks its key, a dead letter with [`Trigger::Traffic`] must block it too, until it runs or an operator resolves it.
-///
-/// # Errors
-/// Every method returns a [`StoreError`] if a statement fails. A change may then have committed, and can be repeated.
-///
-/// # Cancel safety
-/// Each call is atomic. The leases of a cancelled call expire.
-#[async_trait]
-pub trait AutoReplayStore: Send + Sync {
-    /// Returns any `limit` of the source's unfinished rows.
-    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
-
-    /// Returns each distinct trigger of the source's rows.
-    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;
-
-    /// Returns the first `limit` rows that have one of these triggers and at least the id `from`, in the order of their ids.
-    async fn pending(
-        &self,
-        scope: &Scope,
-        triggers: &[Trigger],
-        from: i64,
-        limit: usize,
-    ) -> Result<Vec<PendingReplay>, StoreError>;
-
-    /// Makes those of the rows due whose stamp is unchanged and whose key has no owner. One without a route also has to be next in
-    /// its key, after any earlier ones of these rows.
-    ///
-    /// Unless the request has no room, the same commit leases these rows, so that no instance without their route takes them.
-    async fn replay(
-        &self,
-        scope: &Scope,
-        rows: &[PendingReplay],
-        request: &LeaseRequest,
-    ) -> Result<Leased, StoreError>;
-
-    /// Removes the triggers of these dead letters, so that they wait for an operator.
-    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
-
-    /// Does the same for those of the rows that do not block their key, and whose key the scope's [rule](Scope::key_rule) changes. Their
-    /// next message would not be recorded, so they also count as possibly overtaken from then on. Returns their ids.
-    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError>;
 }

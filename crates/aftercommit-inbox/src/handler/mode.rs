@@ -17,7 +17,7 @@ impl Mode {
     }
 
     pub(crate) const fn is_verified(&self) -> bool {
-        matches!(self, Self::Leased(Leasing { verifier: Some(_), .. }))
+        matches!(self, Self::Leased(Leasing { is_verified: true, .. }))
     }
 
     pub(crate) fn routes(&self) -> Option<Vec<String>> {

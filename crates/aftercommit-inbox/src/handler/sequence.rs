@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::envelope::{self, header};
-use aftercommit_core::{ConsumerName, Failure, Fault, HeaderValue, Message};
+use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
 use async_trait::async_trait;
 use sha2::{Digest as _, Sha256};
 
@@ -221,14 +221,7 @@ where
         if sequence > last {
             return Err(self.ahead(Gap { aggregate: aggregate.to_owned(), sequence, last_applied: last }));
         }
-        let sources = self.store.sources_of(db, &self.consumer, aggregate).await.map_err(|error| match error.fault() {
-            // Only an event that is behind needs that table, so the others are still handled.
-            Fault::Schema => Failure::invariant(format!(
-                "event {sequence} of {aggregate:?} is behind event {last}, and it is unknown whether another source advanced that aggregate id"
-            ))
-            .with_source(error),
-            _ => store_failure(error),
-        })?;
+        let sources = self.store.sources_of(db, &self.consumer, aggregate).await.map_err(store_failure)?;
         let advanced_by = match sources.iter().find(|other| ***other != *source.name) {
             Some(other) => format!("the source {other:?} has"),
             None if sources.is_empty() && source.shares_inbox && namespaced.is_none() => {

@@ -55,7 +55,7 @@ pub(crate) struct Context {
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) settler: Arc<Settler>,
     /// Set if the failure tables can be used.
-    pub(crate) storage: Option<Arc<Storage>>,
+    pub(crate) storage: Arc<Storage>,
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
@@ -94,12 +94,12 @@ impl Context {
 
     /// Where the job is stored if it fails, unless that is at the broker.
     pub(super) fn storage_for(&self, job: &Job) -> Option<&Storage> {
-        self.storage.as_deref().filter(|storage| storage.stores(&job.deliveries))
+        self.storage.stores(&job.deliveries).then_some(&self.storage)
     }
 
     /// Set if failures are stored in the database, and can run again by themselves. Only then can the source be quiet.
     pub(crate) fn auto_replays(&self) -> Option<&AutoReplays> {
-        self.storage.as_deref().filter(|storage| storage.stores_failures)?.auto_replays.as_deref()
+        self.storage.auto_replays.as_deref().filter(|_| self.storage.stores_failures)
     }
 
     pub(super) fn decide(&self, job: &Job, reason: &Reason) -> State {
@@ -177,7 +177,7 @@ impl Context {
         let is_duplicate = |(delivery, action): &(Delivery, Action)| {
             matches!(action, Action::Duplicate) && StoredRow::of(delivery).is_none()
         };
-        if self.storage.as_ref().is_some_and(|it| it.stores_failures) && actions.iter().all(is_duplicate) {
+        if self.storage.stores_failures && actions.iter().all(is_duplicate) {
             self.dispatch
                 .lock()
                 .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));

@@ -21,7 +21,6 @@ use crate::scheduler::holds::Until;
 use crate::scheduler::{Scheduler, key_of};
 use crate::settings::Settings;
 use crate::settle::action::Action;
-use crate::store::failures_of;
 use crate::test_mode::Outcome;
 
 /// How long a key leaves its lane while another instance has locked its rows. Finding that out takes a lock timeout.
@@ -30,7 +29,7 @@ const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
 impl Lane {
     /// Stores the broker's deliveries whose key is blocked, and returns the others.
     pub(super) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let Some(storage) = self.context.storage.clone() else { return deliveries };
+        let storage = Arc::clone(&self.context.storage);
         if !storage.scope.blocks_keys {
             self.store_behind_provisional(&storage, &mut deliveries).await;
         } else if self.append_blocked(&storage, &mut deliveries).await.is_none() {
@@ -67,7 +66,7 @@ impl Lane {
                     |error| error.fault() == Fault::Conflict,
                     &(&storage.scope, &records),
                     |session, _, (scope, records)| {
-                        Box::pin(async { failures_of(session)?.append(scope, records).await })
+                        Box::pin(async { session.failures().append(scope, records).await })
                     },
                 )
                 .await;
@@ -117,10 +116,7 @@ impl Lane {
         self.connection
             .call(&arguments, |session, _, (storage, dispatch, deliveries)| {
                 Box::pin(async {
-                    storage
-                        .blocked_keys
-                        .query(failures_of(session)?, &storage.scope, dispatch, deliveries)
-                        .await
+                    storage.blocked_keys.query(session.failures(), &storage.scope, dispatch, deliveries).await
                 })
             })
             .await
@@ -131,7 +127,7 @@ impl Lane {
         for delivery in &job.deliveries {
             let Some(row) = StoredRow::of(delivery) else { return false };
             let exists = self.connection.call_once(&row.id, |session, _, row| {
-                Box::pin(async { failures_of(session)?.contains(*row).await })
+                Box::pin(async { session.failures().contains(*row).await })
             });
             if exists.await.unwrap_or(true) {
                 return false;
@@ -142,10 +138,8 @@ impl Lane {
 
     /// Commits the job's rows, if its next state is in the failure table. Returns `None` on shutdown.
     pub(super) async fn store_rows(&mut self, job: &Job, reason: &Reason, state: State) -> Option<()> {
-        let Some((storage, mut transition)) = self.context.storage.as_deref().zip(transition(reason, state))
-        else {
-            return Some(());
-        };
+        let Some(mut transition) = transition(reason, state) else { return Some(()) };
+        let storage = &*self.context.storage;
         transition.trigger = trigger(storage, job, reason, &transition);
         let scope = &storage.scope;
         for delivery in &job.deliveries {
@@ -155,7 +149,7 @@ impl Lane {
             let arguments = (scope, record, StoredRow::of(delivery).map(|row| row.id), &transition);
             self.connection
                 .call(&arguments, |session, _, (scope, record, row, transition)| {
-                    Box::pin(async { failures_of(session)?.store(scope, record, *row, transition).await })
+                    Box::pin(async { session.failures().store(scope, record, *row, transition).await })
                 })
                 .await?;
             if let (Some(auto_replays), (_, record, Some(row), _)) = (&storage.auto_replays, &arguments) {

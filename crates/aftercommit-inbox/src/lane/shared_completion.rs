@@ -15,7 +15,7 @@ use crate::job::Job;
 use crate::lease::group::{Group, Groups};
 use crate::lease::{LeaseKey, Leasing};
 use crate::store::erased::AnySession;
-use crate::store::{Fault, StoreError, failures_of};
+use crate::store::{Fault, StoreError};
 
 /// The reply is `Ok` after a commit, or else the reason why its outcome is unknown. There is none if nothing was committed.
 pub(crate) type SharedCompletions = Groups<Request, Result<(), String>>;
@@ -102,7 +102,7 @@ async fn complete(
     }
     let rows = Vec::from_iter(requests.iter().flat_map(|request| &request.rows).copied());
     if !rows.is_empty() {
-        failures_of(session)?.remove(&rows).await?;
+        session.failures().remove(&rows).await?;
     }
     session.prove_and_commit(consumer, &ids).await.map(|()| true)
 }

@@ -17,8 +17,7 @@ use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
 use crate::store::erased::{AnySession, AnyStore};
 use crate::store::{
-    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, NextClaim, PartlyApplied, StoreError, WriteLockHeld, failures_of,
-    is_caused_by,
+    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, NextClaim, PartlyApplied, StoreError, WriteLockHeld, is_caused_by,
 };
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
@@ -262,7 +261,7 @@ async fn remove_rows(
     if ids.is_empty() {
         return Ok(());
     }
-    let removed = failures_of(session)?.remove(&ids).await?;
+    let removed = session.failures().remove(&ids).await?;
     let is_stale = |delivery| StoredRow::of(delivery).is_some_and(|row| !removed.contains(&row.id));
     let stale = Vec::from_iter(
         handled

@@ -23,9 +23,9 @@ use crate::handler::Handled;
 use crate::handler::call::CallError;
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict};
+use crate::lease::completion::AnyLeaseStore;
 use crate::lease::group::{Group, Groups};
 use crate::lease::heartbeat::Grant;
-use crate::lease::verifying::AnyVerifyingStore;
 use crate::lease::{LeaseKey, Leasing, NoResponse, RECORD_WAIT};
 
 const FIRST_LOOKUP_DELAY: Duration = Duration::from_millis(5);
@@ -146,9 +146,7 @@ impl Lane {
         self.connection.release_for_call().await;
         let context = &*self.context;
         let reason = pause_reason(job);
-        if let Some(control) = self.connection.store.consumer_control() {
-            control.pause(&context.consumer, &reason).await?;
-        }
+        self.connection.store.consumer_control().pause(&context.consumer, &reason).await?;
         tracing::error!(consumer = %context.consumer, reason = %inert(&reason), "paused the consumer");
         context.health.record_error(&reason);
         context.health.pause.set_by_operator(true);
@@ -157,7 +155,7 @@ impl Lane {
 
     /// Precedes a repeated call. The previous holder may have paused the consumer since this instance last read that.
     pub(super) async fn check_not_paused(&mut self) -> Result<(), Verdict> {
-        let Some(control) = self.connection.store.consumer_control() else { return Ok(()) };
+        let control = self.connection.store.consumer_control();
         self.connection.release_for_call().await;
         match control.pauses(Some(&self.context.consumer)).await {
             Ok(pauses) if pauses.is_empty() => Ok(()),
@@ -195,7 +193,7 @@ impl Lane {
 
     async fn lead_verifications(
         &mut self,
-        store: &dyn AnyVerifyingStore,
+        store: &dyn AnyLeaseStore,
         mut group: Group<Arc<LeaseKey>, bool>,
     ) -> Result<(), StoreError> {
         let context = Arc::clone(&self.context);
@@ -222,9 +220,9 @@ impl Lane {
     }
 }
 
-fn verifier(mode: &Mode) -> Option<(&Leasing, &dyn AnyVerifyingStore)> {
+fn verifier(mode: &Mode) -> Option<(&Leasing, &dyn AnyLeaseStore)> {
     let Mode::Leased(leasing) = mode else { return None };
-    Some((leasing, leasing.verifier.as_deref()?))
+    leasing.is_verified.then_some((leasing, &*leasing.store))
 }
 
 fn pause_reason(job: &Job) -> String {

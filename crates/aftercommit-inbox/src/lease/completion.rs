@@ -9,7 +9,6 @@ use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
-use super::verifying::AnyVerifyingStore;
 use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
 use crate::erase::{Erased, with_downcast};
 use crate::handler::call::{AnyHandler, HandlerCall, store_failure};
@@ -20,8 +19,8 @@ use crate::store::erased::Call;
 /// The store and the handler of lease mode, without their types.
 pub(crate) struct Leasing {
     pub(crate) store: Arc<dyn AnyLeaseStore>,
-    /// Set if the handler's callee writes the inbox record.
-    pub(crate) verifier: Option<Arc<dyn AnyVerifyingStore>>,
+    /// Whether the handler's callee writes the inbox record.
+    pub(crate) is_verified: bool,
     pub(crate) groups: Acquisitions,
     pub(crate) held: HeldIds,
     pub(crate) handler: Arc<dyn AnyLeaseHandler>,
@@ -33,7 +32,7 @@ impl Leasing {
         let handler = Arc::new(WithStore { store: Arc::clone(&store), handler });
         Self {
             store,
-            verifier: None,
+            is_verified: false,
             groups: Groups::default(),
             held: HeldIds::default(),
             handler,
@@ -65,9 +64,18 @@ erased_trait! {
             -> Call<'a, bool> {
             with_downcast(session, |session| LeaseStore::release_lease(self, session, key, after))
         }
+        fn verify_records<'a>(&'a self, session: &'a mut Erased, keys: &'a [&'a LeaseKey]) -> Call<'a, Vec<bool>> {
+            with_downcast(session, |session| LeaseStore::verify_records(self, session, keys))
+        }
+        fn sync_records<'a>(&'a self, session: &'a mut Erased) -> Call<'a, ()> {
+            with_downcast(session, |session| LeaseStore::sync_records(self, session))
+        }
+        fn replace_token<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, token: &'a str, duration: Duration)
+            -> Call<'a, ()> {
+            with_downcast(session, |session| LeaseStore::replace_token(self, session, key, token, duration))
+        }
     }
     forward to LeaseStore {
-        fn check_leases(self: &Self) -> Call<'_, ()>;
         fn renew_lease<'a>(self: &'a Self, key: &'a LeaseKey, duration: Duration) -> Call<'a, bool>;
     }
 }

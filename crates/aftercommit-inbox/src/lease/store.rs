@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use crate::environment;
 use crate::store::{InboxStore, StoreError};
 
-/// A database that leases messages.
+/// A database that leases messages, and whose inbox records [another program](crate::Consumer::verified) may write.
 ///
 /// # What every implementation guarantees
 /// - **One holder.** A lease is granted only if the message has no inbox record and no live lease, even while another
@@ -20,15 +20,6 @@ use crate::store::{InboxStore, StoreError};
 /// - **The database's clock** decides when a lease expires.
 #[async_trait]
 pub trait LeaseStore: InboxStore {
-    /// Checks the lease table and the privileges on it.
-    ///
-    /// # Errors
-    /// [`Fault::Schema`], naming the migration or the grant that is missing.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: nothing is changed.
-    async fn check_leases(&self) -> Result<(), StoreError>;
-
     /// Tries to lease distinct messages, in one commit. Returns a result for each, in their order.
     ///
     /// # Errors
@@ -101,8 +92,7 @@ pub trait LeaseStore: InboxStore {
         key: &LeaseKey,
     ) -> Result<Result<(), NotHeld>, StoreError>;
 
-    /// [`complete_lease`](Self::complete_lease) for distinct messages of one consumer. The default completes one after another. A store
-    /// that wraps another should forward this call.
+    /// [`complete_lease`](Self::complete_lease) for distinct messages of one consumer.
     ///
     /// # Errors
     /// [`StoreError`], or `false` if any token does not hold its lease: the transaction must not be committed.
@@ -113,14 +103,47 @@ pub trait LeaseStore: InboxStore {
         &self,
         db: &mut Self::Connection,
         keys: &[&LeaseKey],
-    ) -> Result<bool, StoreError> {
-        for key in keys {
-            if self.complete_lease(db, key).await?.is_err() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
+    ) -> Result<bool, StoreError>;
+
+    /// Returns, for each key of one consumer, whether its message has an inbox record. It does not wait for an open transaction's claim.
+    ///
+    /// If it finds any, it clears those of their leases that the tokens still hold, and [syncs](Self::sync_records) the records.
+    ///
+    /// # Errors
+    /// [`StoreError`]: discard the session.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn verify_records(
+        &self,
+        session: &mut Self::Session,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError>;
+
+    /// Commits a durable write, because the other program may commit asynchronously. Logs are written in order, so every record that was
+    /// visible before the call is then durable too.
+    ///
+    /// # Errors
+    /// [`StoreError`]: the records may not be durable. Discard the session.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError>;
+
+    /// If the key holds its lease, atomically passes that to `token` for `duration`. It is no further attempt.
+    ///
+    /// # Errors
+    /// [`StoreError`]: either token may hold the lease.
+    ///
+    /// # Cancel safety
+    /// Not cancel safe, see [`Session`](crate::Session).
+    async fn replace_token(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError>;
 }
 
 /// A message and the fencing token of one attempt at it.

@@ -58,7 +58,7 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
         let Self { store, consumer } = self;
         let Some(all) = ids(&[replayed, discarded].concat()) else { return Ok(()) };
         retry_conflicts(|| async { store.open().await?.forget_attempts_of(consumer, &all).await }).await?;
-        let Some(admin) = store.failure_admin() else { return Ok(()) };
+        let admin = store.failure_admin();
         let Some(ids) = ids(discarded) else { return Ok(()) };
         retry_conflicts(|| admin.forget_leases(consumer, &ids)).await
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-pub(super) use aftercommit_core::facts::HEARTBEAT_INTERVAL as INTERVAL;
-use aftercommit_core::facts::{Condition, ConditionKind};
+use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL};
 use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
 use super::blocked::HeldWatch;
+use super::error_log::ErrorLog;
 use super::{Maintenance, pause};
-use crate::control::{Activity, ConsumerControl, Instance, InstanceState};
+use crate::control::{Activity, Instance, InstanceState};
 use crate::environment;
 use crate::health::HealthIssue;
 use crate::metrics::outcome::Outcome;
@@ -18,11 +18,21 @@ use crate::settle::COPY_PARTS;
 /// See [`ConditionKind::NoProgress`].
 const NO_PROGRESS_AFTER: Duration = Duration::from_mins(1);
 
+/// What the database has of this instance's activity.
+struct ReportedActivity {
+    /// The handled, retried and dead-lettered messages.
+    totals: [u64; 3],
+    /// When the next minute gets its row, even without any outcome.
+    due: Instant,
+    errors: ErrorLog,
+}
+
 impl Maintenance {
-    pub(super) async fn send_heartbeats(&self, store: &dyn ConsumerControl) {
+    pub(super) async fn send_heartbeats(&self) {
         let mut instance = Instance::default();
         let mut due = Instant::now();
-        let mut reported = ([0; 3], due);
+        let mut errors = ErrorLog::default();
+        let mut reported = ReportedActivity { totals: [0; 3], due, errors: ErrorLog::default() };
         let mut progress = (0, due);
         let mut held = HeldWatch::default();
         loop {
@@ -31,32 +41,30 @@ impl Maintenance {
             current.conditions.extend(blocked.map(|it| it.continuing(&instance.conditions)));
             if current != instance || Instant::now() >= due {
                 instance = current;
-                due = self.settings.ticks.next(INTERVAL);
-                if let Err(error) = store.heartbeat(&instance).await {
-                    // The lanes report an unavailable database.
-                    tracing::debug!(error = %inert(chain(&error)), "failed to record a heartbeat");
+                due = self.settings.ticks.next(HEARTBEAT_INTERVAL);
+                if errors.observe("record a heartbeat", self.control.heartbeat(&instance).await).is_err() {
                     due = Instant::now();
                 } else {
-                    self.report_activity(store, &mut reported).await;
+                    self.report_activity(&mut reported).await;
                 }
             }
             if !self.tick(pause::INTERVAL).await {
                 break;
             }
         }
-        if let Err(error) = store.deregister(&instance).await {
+        if let Err(error) = self.control.deregister(&instance).await {
             tracing::debug!(error = %inert(chain(&error)), "failed to deregister the instance; it will expire");
         }
-        self.report_activity(store, &mut reported).await;
+        self.report_activity(&mut reported).await;
     }
 
-    /// Records the outcomes since those that were `reported`. Without any, the next minute's row is `due`.
-    async fn report_activity(&self, store: &dyn ConsumerControl, (reported, due): &mut ([u64; 3], Instant)) {
+    /// Records the outcomes since those that were `reported`.
+    async fn report_activity(&self, reported: &mut ReportedActivity) {
         let counts = self.metrics.counts.clone();
         let [applied, rejected, retried, dead] =
             [Outcome::Applied, Outcome::Rejected, Outcome::Retried, Outcome::Parked].map(|it| counts.get(it));
         let totals = [applied + rejected, retried, dead];
-        if totals == *reported && Instant::now() < *due {
+        if totals == reported.totals && Instant::now() < reported.due {
             return;
         }
         let activity = Activity {
@@ -64,16 +72,14 @@ impl Maintenance {
             source: self.subscription.source.clone(),
             minutes_ago: 0,
             failures: self.subscription.failures,
-            handled: totals[0] - reported[0],
-            retried: totals[1] - reported[1],
-            dead_lettered: totals[2] - reported[2],
+            handled: totals[0] - reported.totals[0],
+            retried: totals[1] - reported.totals[1],
+            dead_lettered: totals[2] - reported.totals[2],
         };
-        match store.record_activity(&activity).await {
-            Ok(()) => {
-                *reported = totals;
-                *due = self.settings.ticks.next(Duration::from_mins(1));
-            }
-            Err(error) => tracing::debug!(error = %inert(chain(&error)), "failed to record the activity"),
+        let recorded = self.control.record_activity(&activity).await;
+        if reported.errors.observe("record the activity", recorded).is_ok() {
+            reported.totals = totals;
+            reported.due = self.settings.ticks.next(Duration::from_mins(1));
         }
     }
 
@@ -116,7 +122,7 @@ impl Maintenance {
         let obstacle = self.health.status().retention_obstacle.clone();
         let refused = issues.iter().find(|it| COPY_PARTS.contains(&it.part));
         let is_stalled = without_progress >= NO_PROGRESS_AFTER;
-        let is_ready_to_rebuild = self.health.is_paused() && self.rebuild_obstacle().is_none();
+        let is_ready_to_rebuild = self.health.is_paused() && self.settings.rebuild_obstacle.is_none();
         let observed = [
             (ConditionKind::NotReady, issues.first().map(HealthIssue::to_string), now),
             (ConditionKind::Paused, self.health.pause.any().then(String::new), now),

@@ -9,6 +9,7 @@ use aftercommit_core::{Progress, chain};
 use tokio::time::{sleep, timeout};
 
 use super::Maintenance;
+use super::error_log::ErrorLog;
 use crate::lease::new_token;
 use crate::retention::{
     Intake, MAX_REPORT_INTERVAL, ProgressReport, Pruner, REDELIVERY_TIME, Recorded, Watermark,
@@ -27,27 +28,29 @@ struct ProgressRecorder<'a> {
     report: ProgressReport,
     /// The last report under the previous id, until it is recorded.
     superseded: Option<ProgressReport>,
-    has_tables: bool,
+    /// Whether a report may have been stored.
+    has_reported: bool,
+    errors: ErrorLog,
 }
 
 impl Maintenance {
     pub(super) fn pruner(&self) -> Option<Pruner> {
-        let (Self { subscription, broker, metrics, health, .. }, (retention, store)) =
-            (self, self.retention.clone()?);
+        let Self { store, subscription, broker, metrics, health, .. } = self;
+        let stop = health.stop.clone();
         Some(Pruner::new(
-            retention,
-            store,
+            self.retention?,
+            Arc::clone(store),
             subscription,
             broker.product(),
             metrics.clone(),
-            health.stop.clone(),
+            stop,
         ))
     }
 
     /// Runs until the subscription has ended.
     pub(super) async fn report_progress(self: Arc<Self>, pruner: Option<Pruner>) {
         let Self { subscription, intake: Some(intake), .. } = &*self else { return };
-        let retention = self.retention.as_ref().map(|(it, _)| *it);
+        let retention = self.retention;
         let broker = self.broker.product();
         let recorder = ProgressRecorder {
             context: &self,
@@ -56,7 +59,8 @@ impl Maintenance {
             watermark: Watermark::default(),
             report: ProgressReport::first(subscription, broker, retention),
             superseded: None,
-            has_tables: false,
+            has_reported: false,
+            errors: ErrorLog::default(),
         };
         recorder.run(pruner).await;
     }
@@ -84,7 +88,7 @@ impl ProgressRecorder<'_> {
             recorded = result.ok();
         }
         self.context.health.ended.cancelled().await;
-        if self.has_tables {
+        if self.has_reported {
             // If this fails, the previous report only expires later.
             let _ = self.record().await;
         }
@@ -120,7 +124,7 @@ impl ProgressRecorder<'_> {
 
     /// A derived retention holds only for the moment at which the broker was asked, so the watermark advances only together with it.
     async fn follow_replay_window(&mut self) -> Result<(), String> {
-        let Maintenance { broker, subscription, retention: Some((retention, _)), .. } = self.context else {
+        let Maintenance { broker, subscription, retention: Some(retention), .. } = self.context else {
             return Ok(());
         };
         let age = timeout(BROKER_TIMEOUT, retention.current_age(&**broker, subscription)).await;
@@ -148,13 +152,8 @@ impl ProgressRecorder<'_> {
     }
 
     async fn record(&mut self) -> Result<Recorded, String> {
-        let Some(store) = &self.context.progress else {
-            return Err("the store cannot record progress; implement InboxStore::progress_store".to_owned());
-        };
-        if !self.has_tables {
-            store.check().await.map_err(|error| chain(&error))?;
-            self.has_tables = true;
-        }
+        let store = &self.context.store;
+        self.has_reported = true;
         let holding_time = match self.context.health.ended.is_cancelled() {
             false => self.holding_time(),
             true if self.watermark.has_unreported_loss(self.intake.snapshot()) => self.clock_margin(),
@@ -163,10 +162,12 @@ impl ProgressRecorder<'_> {
         self.report.expires_in = holding_time + self.watermark.redelivery_delay;
         self.report.delivered_through = self.watermark.delivered_through;
         self.report.consumed_through = self.watermark.consumed_through;
-        let recorded = store.record(&self.report).await.map_err(|error| chain(&error))?;
+        let recorded = store.record_progress(&self.report).await;
+        let recorded =
+            self.errors.observe("record the source's progress", recorded).map_err(|error| chain(&error))?;
         if let Some(superseded) = self.superseded.take() {
             // If this fails, that report only expires later.
-            let _ = store.record(&superseded).await;
+            let _ = store.record_progress(&superseded).await;
         }
         Ok(recorded)
     }

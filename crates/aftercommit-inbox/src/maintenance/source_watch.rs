@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use aftercommit_core::facts::Loss;
 use aftercommit_core::source::LossRecorder as _;
-use aftercommit_core::{SourceState, StoreError, chain, inert, unless_inaccessible};
+use aftercommit_core::{SourceState, StoreError, chain, inert};
 use tokio::time::{Instant, timeout};
 
 use super::{Maintenance, SHORT_INTERVAL, pause};
 use crate::consumer::losses::Recorder;
-use crate::deployment::{Deployment, DeploymentStore};
+use crate::deployment::Deployment;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -101,34 +101,29 @@ impl SourceWatch<'_> {
             return Ok(());
         }
         let record = self.record().await?;
-        let recorded_id = record.as_ref().and_then(|(_, record)| record.source_id.as_ref());
+        let recorded_id = record.as_ref().and_then(|record| record.source_id.as_ref());
         if recorded_id.or(self.id.as_ref()).is_some_and(|known| *known != id) {
             self.report_loss().await;
         }
         // Read again, because reporting can outlast a deploy.
-        if let Some((store, mut record)) = self.record().await?
+        if let Some(mut record) = self.record().await?
             && record.source_id.as_ref() != Some(&id)
         {
             record.source_id = Some(id.clone());
-            unless_inaccessible(store.replace(&record).await)?;
+            self.context.control.replace_deployment(&record).await?;
         }
         self.id = Some(id);
         Ok(())
     }
 
-    async fn record(&self) -> Result<Option<(&dyn DeploymentStore, Deployment)>, StoreError> {
-        let Maintenance { broker, subscription, records, .. } = self.context;
-        let Some(store) = records.as_deref().and_then(|control| control.deployments()) else {
-            return Ok(None);
-        };
-        // Without the table, the identity is compared only while this process runs. Startup has warned of that.
-        let all = unless_inaccessible(store.all().await)?;
-        let own = all.into_iter().find(|record| record.is_of(subscription, broker.product()));
-        Ok(own.map(|record| (store, record)))
+    async fn record(&self) -> Result<Option<Deployment>, StoreError> {
+        let Maintenance { broker, subscription, control, .. } = self.context;
+        let records = control.deployments().await?;
+        Ok(records.into_iter().find(|record| record.is_of(subscription, broker.product())))
     }
 
     async fn report_loss(&self) {
-        let Maintenance { broker, subscription, records, .. } = self.context;
-        Recorder::new(records.clone(), &**broker, subscription).record(&[Loss::of_source()]).await;
+        let Maintenance { broker, subscription, control, .. } = self.context;
+        Recorder::new(Arc::clone(control), &**broker, subscription).record(&[Loss::of_source()]).await;
     }
 }

@@ -2,30 +2,27 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
+use aftercommit_core::StoreError;
 use tokio::time::{Instant, sleep};
 
+use super::error_log::ErrorLog;
 use crate::control::ConsumerControl;
 use crate::lane::context::Context;
 use crate::scheduler::Scheduler;
 use crate::scheduler::breaker::SHARE_INTERVAL;
 
 /// Runs until the run stops. It writes only after a success, and reads only while messages fail.
-pub(super) async fn share(context: Arc<Context>, mut store: Option<Arc<dyn ConsumerControl>>) {
-    let Context { consumer, dispatch, breaker_result, stop, .. } = &*context;
+pub(super) async fn share(context: Arc<Context>, control: Arc<dyn ConsumerControl>) {
+    let Context { dispatch, breaker_result, stop, .. } = &*context;
+    let mut errors = ErrorLog::default();
     while stop.run_until_cancelled(breaker_result.notified()).await.is_some() {
         let is_failing = dispatch.update(Scheduler::check_breaker);
         if is_failing {
             breaker_result.notify_one();
         }
-        // The lanes report an unavailable database.
-        if let Some(control) = &store
-            && let Err(error) = exchange(&context, &**control, is_failing).await
-            && error.fault() == Fault::Schema
-        {
-            tracing::warn!(%consumer, error = %inert(chain(&error)), "the circuit breaker sees only this instance's successes until it restarts");
-            store = None;
-        }
+        let exchanged = exchange(&context, &*control, is_failing).await;
+        // Until the next exchange, the circuit breaker sees only this instance's successes.
+        let _ = errors.observe("share successes with the other instances", exchanged);
         if is_failing && is_retrying(&context).await {
             dispatch.update(Scheduler::record_retrying);
         }

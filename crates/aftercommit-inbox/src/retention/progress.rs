@@ -1,39 +1,12 @@
-//! The database interface for how far each source is consumed.
+//! How far each source is consumed.
 
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, StoreError, Subscription};
-use async_trait::async_trait;
+use aftercommit_core::{ConsumerName, Subscription};
 use time::OffsetDateTime;
 
 use super::Retention;
 use crate::lease::new_token;
-
-/// Keeps the latest [`ProgressReport`] of each instance. All times are on the database's clock.
-///
-/// # Errors
-/// Every method returns a [`StoreError`] if its statement fails. A change may then have been committed, and can be repeated.
-///
-/// # Cancel safety
-/// All methods are cancel safe: each change is atomic.
-#[async_trait]
-pub trait ProgressStore: Send + Sync {
-    /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
-    async fn check(&self) -> Result<(), StoreError>;
-
-    /// Stores a report. An instance that knows no `consumed_through` yet takes that of its source.
-    ///
-    /// Any instance may have received what an expired one left unsettled. So the source's other reports that expired by some time
-    /// are deleted only when this one and all that expire later have consumed past that time.
-    async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError>;
-
-    /// Returns a consumer's sources, sorted by name.
-    async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError>;
-
-    /// Deletes the reports of a retired source, so that it no longer prevents pruning. `broker` is a
-    /// [name](aftercommit_core::Broker::product). If the source is consumed again, its duplicates may be handled twice.
-    async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError>;
-}
 
 /// What one instance knows about its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +61,7 @@ impl ProgressReport {
     }
 }
 
-/// The result of [`ProgressStore::record`].
+/// The result of [`RetentionStore::record_progress`](super::RetentionStore::record_progress).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recorded {

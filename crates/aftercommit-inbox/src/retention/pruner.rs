@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Signal, Subscription, chain, inert};
+use aftercommit_core::{ConsumerName, Signal, Subscription, chain, inert};
 use metrics::Gauge;
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Prune, Pruned, REDELIVERY_TIME, Recorded, Report, Retention, RetentionStore, SourceProgress};
+use super::{Prune, Pruned, REDELIVERY_TIME, Recorded, Retention, RetentionStore, SourceProgress};
 use crate::environment;
 use crate::metrics::{Metrics, name, source_gauge};
 
@@ -17,7 +17,10 @@ const MIN_WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 pub(crate) struct Pruner {
     store: Arc<dyn RetentionStore>,
-    settings: Report,
+    consumer: ConsumerName,
+    retention: Retention,
+    /// The minimum time between two prunes.
+    interval: Duration,
     metrics: Arc<Metrics>,
     lag: Gauge,
     blocked: Gauge,
@@ -41,18 +44,19 @@ impl Pruner {
         metrics: Arc<Metrics>,
         stop: CancellationToken,
     ) -> Self {
-        let settings = Report {
-            archives: retention.archive,
-            ..Report::new(subscription.consumer.clone(), retention.age)
-        };
+        // Two minutes cover the brokers' session timeouts. A prune reads the whole inbox, so it runs only hourly.
+        let first_delay = (retention.age / 10).clamp(Duration::from_secs(2), Duration::from_mins(2));
+        let interval = (retention.age / 24).clamp(first_delay, Duration::from_hours(1));
         let [lag, blocked] = [name::RETENTION_LAG, name::RETENTION_BLOCKED]
             .map(|name| source_gauge(name, subscription, broker));
         lag.set(f64::NAN);
         Self {
-            first_prune_at: Instant::now() + settings.quiet,
+            first_prune_at: Instant::now() + first_delay,
             warn_at: Instant::now(),
             store,
-            settings,
+            consumer: subscription.consumer.clone(),
+            retention,
+            interval,
             metrics,
             lag,
             blocked,
@@ -66,7 +70,7 @@ impl Pruner {
     /// Returns the interval between prunes if this instance can start one.
     pub(crate) fn request(&self) -> Option<Duration> {
         let is_free = self.pruning.as_ref().is_none_or(JoinHandle::is_finished);
-        (is_free && Instant::now() >= self.first_prune_at).then_some(self.settings.interval)
+        (is_free && Instant::now() >= self.first_prune_at).then_some(self.interval)
     }
 
     /// `obstacle` is why this instance's own watermark did not advance.
@@ -85,8 +89,7 @@ impl Pruner {
         };
         let reason = if *is_active {
             // A new source's progress can stay unknown until the reports of its first instances have expired.
-            let unknown_for =
-                consumed_through.is_none().then(|| self.settings.retention.min(2 * REDELIVERY_TIME));
+            let unknown_for = consumed_through.is_none().then(|| self.retention.age.min(2 * REDELIVERY_TIME));
             let is_starting = Instant::now() < self.first_prune_at + unknown_for.unwrap_or_default();
             obstacle.or_else(|| {
                 (!is_starting)
@@ -99,23 +102,22 @@ impl Pruner {
     }
 
     fn report(&mut self, lag: Option<time::Duration>, reason: Option<String>) {
-        let is_blocked = lag.is_none_or(|lag| lag > self.settings.retention);
+        let is_blocked = lag.is_none_or(|lag| lag > self.retention.age);
         self.lag.set(lag.map_or(f64::NAN, time::Duration::as_seconds_f64));
         self.blocked.set(u8::from(is_blocked || !self.last_prune.is_up()));
         let reason = reason.filter(|_| is_blocked);
         self.obstacle = self.last_prune.reason().or_else(|| reason.clone());
         if let Some(reason) = reason.filter(|_| Instant::now() >= self.warn_at) {
-            self.warn_at = Instant::now() + self.settings.interval.max(MIN_WARNING_INTERVAL);
+            self.warn_at = Instant::now() + self.interval.max(MIN_WARNING_INTERVAL);
             tracing::warn!(
-                consumer = %self.settings.consumer, reason = %inert(&reason),
+                consumer = %self.consumer, reason = %inert(&reason),
                 "the inbox is not pruned, because a source is not known to be consumed"
             );
         }
     }
 
     fn start(&mut self, cutoff: OffsetDateTime) {
-        let prune =
-            Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
+        let prune = Prune { archive: self.retention.archive, ..Prune::new(self.consumer.clone(), cutoff) };
         let store = Arc::clone(&self.store);
         let metrics = self.metrics.clone();
         let stop = self.stop.clone();

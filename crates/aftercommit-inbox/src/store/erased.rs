@@ -13,7 +13,7 @@ use super::{Counters, Failures, InboxStore, NextClaim, Session, SharedState};
 use crate::control::ConsumerControl;
 use crate::erase::Erased;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
-use crate::retention::ProgressStore;
+use crate::retention::RetentionStore;
 
 pub(crate) type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 type Name<'a> = &'a ConsumerName;
@@ -21,7 +21,7 @@ type Ids<'a> = &'a [&'a MessageId];
 
 erased_trait! {
     /// An [`InboxStore`] without its types.
-    trait AnyStore: Send + Sync;
+    trait AnyStore: RetentionStore + Send;
     impl<S: InboxStore> for S {
         fn session_type(&self) -> TypeId { TypeId::of::<S::Session>() }
         fn open(&self) -> Call<'_, Box<dyn AnySession>> {
@@ -34,10 +34,9 @@ erased_trait! {
         fn wake_relays(self: &Self);
         fn check(self: &Self) -> Call<'_, ()>;
         fn classify(self: &Self, error: &(dyn Error + 'static)) -> Option<Fault>;
-        fn failure_store(self: &Self) -> Option<Arc<dyn FailureStore>>;
-        fn failure_admin(self: &Self) -> Option<Arc<dyn FailureAdmin>>;
-        fn consumer_control(self: &Self) -> Option<Arc<dyn ConsumerControl>>;
-        fn progress_store(self: &Self) -> Option<Arc<dyn ProgressStore>>;
+        fn failure_store(self: &Self) -> Arc<dyn FailureStore>;
+        fn failure_admin(self: &Self) -> Arc<dyn FailureAdmin>;
+        fn consumer_control(self: &Self) -> Arc<dyn ConsumerControl>;
         fn is_empty_for<'a>(self: &'a Self, consumer: Name<'a>) -> Call<'a, bool>;
         fn pruned_through<'a>(self: &'a Self, consumer: Name<'a>) -> Call<'a, Option<OffsetDateTime>>;
     }
@@ -68,7 +67,7 @@ erased_trait! {
         fn record_first_starts<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, Vec<bool>>;
         fn forget_starts_of<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, ()>;
         fn record_dead_letter<'a>(self: &'a mut Self, consumer: Name<'a>, id: &'a MessageId) -> Call<'a, ()>;
-        fn failures(self: &mut Self) -> Option<&mut dyn FailureSession>;
+        fn failures(self: &mut Self) -> &mut dyn FailureSession;
         fn expires_at(self: &Self) -> Option<Instant>;
     }
 }

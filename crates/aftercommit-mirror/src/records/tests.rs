@@ -22,7 +22,6 @@ async fn append<S: Records>(store: &S, scope: &Scope, names: &[&str], text: &str
 }
 
 async fn check<S: Records>(store: &S) {
-    assert!(store.records_table().await.unwrap_err().to_string().contains("inbox_mirror"));
     store.apply_migrations().await.unwrap();
     let table = store.records_table().await.unwrap();
     let [scope, other] = ["s'", "S'"].map(|it| Scope {

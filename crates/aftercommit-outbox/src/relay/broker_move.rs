@@ -2,7 +2,7 @@
 //! or miss the consumers that have yet to move.
 
 use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{Broker, ConfigError, handover, inert, unless_inaccessible};
+use aftercommit_core::{Broker, ConfigError, handover, inert};
 
 use crate::error::RelayError;
 use crate::store::erased::AnyOutbox;
@@ -15,8 +15,7 @@ pub(super) async fn check(
     let is_postgres = |target: &RelayTarget| target.broker.kind == handover::BROKER;
     let previous = previous.and_then(|broker| Some((broker.identity(), broker.handover()?)));
     let previous = previous.filter(|(identity, _)| identity.differs_from(&own.broker));
-    // The heartbeat reports a missing table.
-    let last = unless_inaccessible(store.last_relay().await)?.and_then(|relay| relay.target);
+    let last = store.last_relay().await?.and_then(|relay| relay.target);
     let replaced =
         last.filter(|it| is_postgres(it) && it.broker.differs_from(&own.broker) && it.conflicts_with(own));
     if let Some(replaced) = replaced
@@ -38,7 +37,7 @@ pub(super) async fn check(
             inert(obstacle)
         )));
     }
-    for relay in unless_inaccessible(store.running_relays().await)? {
+    for relay in store.running_relays().await? {
         if let Some(other) =
             relay.target.as_ref().filter(|it| it.conflicts_with(own) && is_postgres(it) != is_postgres(own))
         {

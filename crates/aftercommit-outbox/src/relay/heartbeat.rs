@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
 use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{Fault, Signal, chain, inert};
+use aftercommit_core::{Signal, chain, inert};
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +28,6 @@ pub(crate) struct Heartbeats {
     pub(crate) id: String,
     pub(crate) target: RelayTarget,
     pub(crate) signals: ReportedSignals,
-    pub(crate) scheduled: Signal,
     pub(crate) stop: CancellationToken,
 }
 
@@ -56,9 +55,9 @@ impl Heartbeats {
                         has_warned = false;
                         others.compare(&*self.store, &self.target).await;
                     }
-                    Err(error) if error.fault() == Fault::Schema && !has_warned => {
+                    Err(error) if !error.is_retryable() && !has_warned => {
                         has_warned = true;
-                        tracing::warn!(error = %inert(chain(&error)), "operators cannot see that this relay runs");
+                        tracing::warn!(error = %inert(chain(&error)), "failed to record a heartbeat; retrying");
                     }
                     // The lanes report an unavailable database.
                     Err(error) => {
@@ -73,17 +72,14 @@ impl Heartbeats {
     fn describe(&self, previous: &[Condition]) -> RelayHeartbeat {
         let signals = self.signals.lock();
         let not_ready = signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
-        let observed = [
-            (ConditionKind::NotReady, not_ready),
-            (ConditionKind::ScheduledInaccessible, self.scheduled.reason()),
-        ];
         let mut heartbeat = RelayHeartbeat::default();
         heartbeat.id = self.id.clone();
         heartbeat.has_stopped = self.stop.is_cancelled();
         heartbeat.target = Some(self.target.clone());
-        heartbeat.conditions.extend(observed.into_iter().filter_map(|(kind, reason)| {
-            Some(Condition::new(kind, &reason?, OffsetDateTime::now_utc()).continuing(previous))
-        }));
+        if let Some(reason) = not_ready {
+            let condition = Condition::new(ConditionKind::NotReady, &reason, OffsetDateTime::now_utc());
+            heartbeat.conditions.push(condition.continuing(previous));
+        }
         heartbeat
     }
 }

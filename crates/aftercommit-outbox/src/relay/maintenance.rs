@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Signal, StoreError, chain, inert};
+use aftercommit_core::StoreError;
 
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::retrying_store::RetryingStore;
@@ -17,8 +17,6 @@ pub(crate) struct Maintenance {
     pub(crate) retention: Option<Duration>,
     /// `None` if the relay republishes for no consumer.
     pub(crate) prune_limit: Option<PruneLimit>,
-    /// Down while scheduled events cannot be counted or published.
-    pub(crate) scheduled: Signal,
     pub(crate) probe: BrokerProbe,
 }
 
@@ -35,7 +33,6 @@ impl Maintenance {
     async fn run_once(&self) -> Result<(), StoreError> {
         let backlog = self.store.observe(self.store.inner.backlog().await)?;
         self.store.metrics.backlog(&backlog);
-        self.check_scheduled().await;
         self.store.stop.run_until_cancelled(self.probe.run(backlog.pending)).await;
         let Some(retention) = self.retention else { return Ok(()) };
         while !self.store.stop.is_cancelled() {
@@ -50,19 +47,5 @@ impl Maintenance {
             }
         }
         Ok(())
-    }
-
-    /// The relay stays ready, because it still publishes the other events.
-    async fn check_scheduled(&self) {
-        let error = self.store.inner.check_scheduled().await.err();
-        self.store.metrics.scheduled_inaccessible(error.is_some());
-        let Some(error) = error.map(|error| chain(&error)) else { return self.scheduled.set_up() };
-        if self.scheduled.is_up() {
-            tracing::warn!(
-                error = %inert(&error),
-                "the number of overdue scheduled events is unknown; the backlog metrics may omit them"
-            );
-        }
-        self.scheduled.set_down(error);
     }
 }

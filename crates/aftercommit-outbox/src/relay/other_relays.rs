@@ -18,7 +18,7 @@ impl OtherRelays {
     pub(crate) async fn compare(&mut self, store: &dyn AnyOutbox, own: &RelayTarget) {
         let relays = match store.running_relays().await {
             Ok(relays) => relays,
-            // The heartbeat reports a missing table, and the lanes an unavailable database.
+            // The heartbeat reports a revoked privilege, and the lanes an unavailable database.
             Err(error) => {
                 return tracing::debug!(error = %inert(chain(&error)), "failed to list the other relays");
             }

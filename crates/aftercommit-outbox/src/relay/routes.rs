@@ -18,7 +18,7 @@ use self::history::{History, Snapshot};
 use crate::lane::scan::RescanSignal;
 use crate::metrics::Metrics;
 use crate::relay::settings::Settings;
-use crate::routes::RouteStore;
+use crate::store::erased::AnyOutbox;
 
 /// Per consumer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ const NOT_CHECKED: &str = "not checked yet";
 pub(crate) struct RouteCheck {
     broker: Arc<dyn Broker>,
     routes: Vec<Route>,
-    store: Option<Arc<dyn RouteStore>>,
+    store: Arc<dyn AnyOutbox>,
     signal: Signal,
     /// The earliest time from which a route may need events again, once it is known for all.
     needed_since: watch::Sender<Option<OffsetDateTime>>,
@@ -44,8 +44,7 @@ struct Route {
     consumer: Subscription,
     /// Why it pauses publishing, if it does.
     reason: Option<String>,
-    /// `None` if the store cannot republish.
-    history: Option<History>,
+    history: History,
 }
 
 /// What the broker shows of a route.
@@ -57,7 +56,7 @@ enum Found {
 
 /// Prunes only the events that no required consumer can need again.
 pub(crate) struct PruneLimit {
-    store: Arc<dyn RouteStore>,
+    store: Arc<dyn AnyOutbox>,
     needed_since: watch::Receiver<Option<OffsetDateTime>>,
 }
 
@@ -72,21 +71,15 @@ impl RouteCheck {
     pub(crate) fn new(
         broker: Arc<dyn Broker>,
         consumers: Vec<Subscription>,
-        store: Option<Arc<dyn RouteStore>>,
+        store: Arc<dyn AnyOutbox>,
         metrics: &Metrics,
         settings: Arc<Settings>,
         rescan: RescanSignal,
         stop: CancellationToken,
     ) -> Self {
-        if store.is_none() {
-            tracing::warn!(
-                "this store cannot republish the events that a required consumer misses between two checks; implement or forward \
-                 OutboxStore::route_store"
-            );
-        }
         let route = |consumer: Subscription| Route {
             reason: Some(format!("{}: {NOT_CHECKED}", consumer.consumer)),
-            history: store.clone().map(|store| History::new(store, consumer.clone(), metrics.clone())),
+            history: History::new(Arc::clone(&store), consumer.clone(), metrics.clone()),
             consumer,
         };
         let routes = consumers.into_iter().map(route).collect();
@@ -100,8 +93,8 @@ impl RouteCheck {
         self.signal.clone()
     }
 
-    pub(crate) fn prune_limit(&self) -> Option<PruneLimit> {
-        Some(PruneLimit { store: self.store.clone()?, needed_since: self.needed_since.subscribe() })
+    pub(crate) fn prune_limit(&self) -> PruneLimit {
+        PruneLimit { store: Arc::clone(&self.store), needed_since: self.needed_since.subscribe() }
     }
 
     /// The first check. It leaves republishing, which may take long, to [`run`](Self::run). Fails if a subscription is invalid.
@@ -146,7 +139,7 @@ impl RouteCheck {
         let broker = &*self.broker;
         let timeout = LAST_CHECK_TIMEOUT.min(self.settings.shutdown_timeout / 2);
         let finish = async |route: &mut Route| {
-            let Some(history) = &mut route.history else { return };
+            let history = &mut route.history;
             if !history.has_gap()
                 && matches!(inspect(broker, &route.consumer, timeout).await, Ok(Found::Missing(_)))
             {
@@ -159,15 +152,15 @@ impl RouteCheck {
     }
 
     /// Precedes the inspection, so that the snapshot's time is no later than what the broker shows.
-    async fn load(&mut self, index: usize) -> Option<Result<Snapshot, StoreError>> {
-        let snapshot = self.routes[index].history.as_mut()?.load().await;
+    async fn load(&mut self, index: usize) -> Result<Snapshot, StoreError> {
+        let snapshot = self.routes[index].history.load().await;
         // `None` is less than any time.
-        let times = self.routes.iter().map(|route| route.history.as_ref()?.verified_at());
+        let times = self.routes.iter().map(|route| route.history.verified_at());
         self.needed_since.send_replace(times.min().flatten());
-        Some(snapshot)
+        snapshot
     }
 
-    async fn conclude(&mut self, index: usize, snapshot: Option<Result<Snapshot, StoreError>>, found: Found) {
+    async fn conclude(&mut self, index: usize, snapshot: Result<Snapshot, StoreError>, found: Found) {
         match found {
             Found::Missing(missing) => {
                 if self.set_reason(index, Some(&missing)) {
@@ -178,14 +171,13 @@ impl RouteCheck {
                         "a required consumer cannot be reached; publishing is paused"
                     );
                 }
-                if let Some(history) = &mut self.routes[index].history {
-                    history.open_gap();
-                    if let Err(error) = history.record_gap().await {
-                        tracing::warn!(
-                            error = chain(&error),
-                            "failed to record a missing route; retrying at the next check"
-                        );
-                    }
+                let history = &mut self.routes[index].history;
+                history.open_gap();
+                if let Err(error) = history.record_gap().await {
+                    tracing::warn!(
+                        error = chain(&error),
+                        "failed to record a missing route; retrying at the next check"
+                    );
                 }
             }
             Found::Unchecked(reason) => self.report_unchecked(index, &reason),
@@ -200,15 +192,12 @@ impl RouteCheck {
     async fn verify(
         &mut self,
         index: usize,
-        snapshot: Option<Result<Snapshot, StoreError>>,
+        snapshot: Result<Snapshot, StoreError>,
     ) -> Result<(), StoreError> {
         if self.routes[index].has_gap() {
             self.pause_to_republish(index);
         }
-        match (&mut self.routes[index].history, snapshot) {
-            (Some(history), Some(snapshot)) => history.verify(snapshot?, &self.stop).await,
-            _ => Ok(()),
-        }
+        self.routes[index].history.verify(snapshot?, &self.stop).await
     }
 
     fn pause_to_republish(&mut self, index: usize) {
@@ -251,7 +240,7 @@ impl RouteCheck {
 
 impl Route {
     fn has_gap(&self) -> bool {
-        self.history.as_ref().is_some_and(History::has_gap)
+        self.history.has_gap()
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn spawn(
             let mut route_check = RouteCheck::new(
                 Arc::clone(&broker),
                 consumers,
-                store.inner.route_store(),
+                Arc::clone(&store.inner),
                 &store.metrics,
                 Arc::clone(&settings),
                 rescan.clone(),
@@ -86,7 +86,7 @@ pub(super) fn spawn(
             );
             route_check.start().await?;
             routes = Some(route_check.signal());
-            prune_limit = route_check.prune_limit();
+            prune_limit = Some(route_check.prune_limit());
             signals.push(route_check.signal());
             tasks.spawn(route_check.run());
         }
@@ -133,19 +133,17 @@ pub(super) fn spawn(
         tasks.spawn(forward_wake_ups(store.clone(), WakeHandle(Arc::clone(&wake))));
         let every = settings.check_every;
         let retention = settings.retention;
-        let scheduled = Signal::up("scheduled events");
         let reported = Arc::new(signals.clone().into());
         let heartbeats = Heartbeats {
             store: Arc::clone(&store.inner),
             id: format!("{}:{relay}", process_name()),
             target,
             signals: Arc::clone(&reported),
-            scheduled: scheduled.clone(),
             stop: stop.clone(),
         };
         tasks.spawn(heartbeats.run(others));
         let probe = BrokerProbe { broker, sender, settings: Arc::clone(&settings) };
-        tasks.spawn(Maintenance { store, every, retention, prune_limit, scheduled, probe }.run());
+        tasks.spawn(Maintenance { store, every, retention, prune_limit, probe }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
         Ok(Running::new(tasks, signals, reported, wake, stop, settings.shutdown_timeout))
     })

@@ -1,14 +1,15 @@
 //! The relay's calls of a store, without the store's type, so that the relay is compiled once and not for each store.
 
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use aftercommit_core::facts::RelayHeartbeat;
-use aftercommit_core::{BoxFuture, StoreError, erased_trait};
+use aftercommit_core::{BoxFuture, StoreError, Subscription, erased_trait};
+use time::OffsetDateTime;
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
 use crate::relay::running::WakeHandle;
-use crate::routes::RouteStore;
+use crate::routes::RouteRecord;
 
 type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -18,7 +19,6 @@ erased_trait! {
     impl<S: OutboxStore> for S {}
     forward to OutboxStore {
         fn product(self: &Self) -> &'static str;
-        fn route_store(self: &Self) -> Option<Arc<dyn RouteStore>>;
         fn forward_wake_ups(self: &Self, relay: WakeHandle) -> BoxFuture<'_, ()>;
         fn check(self: &Self) -> Call<'_, ()>;
         fn claim<'a>(self: &'a Self, token: &'a Token, lease: Duration, wanted: &'a ClaimRequest<'a>)
@@ -28,9 +28,16 @@ erased_trait! {
         fn put_back<'a>(self: &'a Self, token: &'a Token, events: &'a [Unsent]) -> Call<'a, usize>;
         fn prune(self: &Self, age: Duration, max: usize) -> Call<'_, usize>;
         fn backlog(self: &Self) -> Call<'_, Backlog>;
-        fn check_scheduled(self: &Self) -> Call<'_, ()>;
         fn record_heartbeat<'a>(self: &'a Self, heartbeat: &'a RelayHeartbeat) -> Call<'a, ()>;
         fn last_relay(self: &Self) -> Call<'_, Option<RelayHeartbeat>>;
         fn running_relays(self: &Self) -> Call<'_, Vec<RelayHeartbeat>>;
+        fn now(self: &Self) -> Call<'_, OffsetDateTime>;
+        fn route<'a>(self: &'a Self, route: &'a Subscription) -> Call<'a, Option<RouteRecord>>;
+        fn record_missing<'a>(self: &'a Self, route: &'a Subscription, since: Option<OffsetDateTime>) -> Call<'a, ()>;
+        fn record_verified<'a>(self: &'a Self, route: &'a Subscription, time: OffsetDateTime, version: Option<i64>)
+            -> Call<'a, ()>;
+        fn revoke_claims(self: &Self, grace: Duration) -> Call<'_, ()>;
+        fn republish(self: &Self, published: RangeInclusive<OffsetDateTime>, limit: usize) -> Call<'_, usize>;
+        fn prune_before(self: &Self, time: OffsetDateTime, age: Duration, limit: usize) -> Call<'_, usize>;
     }
 }

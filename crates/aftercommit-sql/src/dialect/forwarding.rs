@@ -1,26 +1,22 @@
 //! Trait methods that are the same in every dialect. They are macros because a foreign trait allows no blanket implementation.
 
-/// The methods of `InboxStore` that return its optional stores.
-macro_rules! optional_stores {
+/// The methods of `InboxStore` that return the stores and the state that every dialect shares.
+macro_rules! shared_stores {
     () => {
         fn shared_state(&self) -> aftercommit_inbox::store::SharedState {
             self.0.sharing.consumers.clone()
         }
 
-        fn failure_store(&self) -> Option<Arc<dyn aftercommit_inbox::failures::FailureStore>> {
-            Some(Arc::new($crate::failures::FailureTables::new(Box::new(self.clone()))))
+        fn failure_store(&self) -> Arc<dyn aftercommit_inbox::failures::FailureStore> {
+            Arc::new($crate::failures::FailureTables::new(Box::new(self.clone())))
         }
 
-        fn failure_admin(&self) -> Option<Arc<dyn aftercommit_inbox::failures::FailureAdmin>> {
-            Some(Arc::new($crate::failures::admin::Admin(Box::new(self.clone()))))
+        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::failures::FailureAdmin> {
+            Arc::new($crate::failures::admin::Admin(Box::new(self.clone())))
         }
 
-        fn consumer_control(&self) -> Option<Arc<dyn aftercommit_inbox::control::ConsumerControl>> {
-            Some(Arc::new($crate::control::ControlTables(Box::new(self.clone()))))
-        }
-
-        fn progress_store(&self) -> Option<Arc<dyn aftercommit_inbox::retention::ProgressStore>> {
-            Some(Arc::new($crate::progress::ProgressTables(Box::new(self.clone()))))
+        fn consumer_control(&self) -> Arc<dyn aftercommit_inbox::control::ConsumerControl> {
+            Arc::new($crate::control::ControlTables(Box::new(self.clone())))
         }
     };
 }
@@ -64,16 +60,20 @@ macro_rules! impl_failure_session {
     };
 }
 
-/// Implements `InboxAdmin` for a `Database`. `$diagnose` returns its findings.
+/// Implements `InboxAdmin` for a `Database`. `$check` checks a role, and `$diagnose` returns its findings.
 macro_rules! impl_inbox_admin {
-    ($inbox:ty, $diagnose:path) => {
+    ($inbox:ty, $check:path, $diagnose:path) => {
         const _: () = {
             use aftercommit_core::{Finding, StoreError};
-            use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Summary};
+            use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, Summary};
             use $crate::inbox_admin;
 
             #[async_trait::async_trait]
             impl aftercommit_inbox::InboxAdmin for $inbox {
+                async fn check_role(&self, role: Role) -> Result<(), StoreError> {
+                    $check(self, role).await
+                }
+
                 async fn list(
                     &self,
                     filter: &InboxFilter,
@@ -96,10 +96,6 @@ macro_rules! impl_inbox_admin {
 
                 async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
                     $diagnose(self).await
-                }
-
-                fn audit_log(&self) -> Option<Arc<dyn aftercommit_inbox::audit::AuditLog>> {
-                    Some(Arc::new($crate::audit::AuditTable(Box::new(self.clone()))))
                 }
             }
         };
@@ -181,4 +177,4 @@ macro_rules! impl_outbox_admin {
     };
 }
 
-pub(super) use {impl_failure_session, impl_inbox_admin, impl_outbox_admin, optional_stores};
+pub(super) use {impl_failure_session, impl_inbox_admin, impl_outbox_admin, shared_stores};

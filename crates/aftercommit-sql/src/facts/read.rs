@@ -1,4 +1,4 @@
-//! Reads the facts of many tables in two requests: one for the privileges, and one for the rows.
+//! Reads the facts of many tables in one request.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{deployments, outbox_backlog};
 
 const CALL: &str = "reading the status";
 
-pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreError> {
+pub(crate) async fn reports(tables: &ControlTables) -> Result<Reports, StoreError> {
     let dialect = tables.0.dialect();
     let clock = &tables.0.dialect().clock;
     let times = |columns: &[&str]| list(columns.iter().copied().map(clock.micros_of));
@@ -61,7 +61,7 @@ pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
     Ok(reports)
 }
 
-pub(super) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> {
+pub(crate) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> {
     let dialect = db.dialect();
     let clock = &db.dialect().clock;
     // The concatenation keeps the planner from reading the whole table in the order of an index.
@@ -92,25 +92,19 @@ async fn read_each<const N: usize>(
     db: &dyn Database,
     queries: [(Side, &'static str, String); N],
 ) -> Result<(OffsetDateTime, [Read<Vec<Row>>; N]), StoreError> {
-    let mut access = db.can_read_each(&queries.each_ref().map(|(_, table, _)| *table)).await?.into_iter();
-    let mut results = queries.each_ref().map(|(side, table, _)| match access.next() {
-        Some(Ok(true)) => Ok(Vec::new()),
-        Some(Err(error)) => Err(Unreadable::new(*side, chain(&error))),
-        _ => Err(Unreadable::new(*side, format!("table {} does not exist", plain_name(table)))),
-    });
-    let readable = Vec::from_iter(queries.iter().zip(&mut results).filter(|(_, result)| result.is_ok()));
+    let mut results = queries.each_ref().map(|_| Ok(Vec::new()));
     // Its single column also marks the end of each query's rows.
     let now = format!("SELECT {}", (db.dialect().clock.micros_of)(db.dialect().clock.now));
-    let script = String::from_iter(readable.iter().map(|((.., sql), _)| format!("{sql}; {now}; "))) + &now;
+    let script = queries.iter().map(|(.., sql)| format!("{sql}; {now}; ")).collect::<String>() + &now;
     let last = if let Ok(rows) = unless_unavailable(db.select(CALL, &script, &[]).await)? {
         let mut rows = rows.into_iter();
-        for (_, result) in readable {
+        for result in &mut results {
             *result = Ok(rows.by_ref().take_while(|row| row.0.len() > 1).collect());
         }
         rows.next()
     } else {
         // A table that is locked must not hide the facts of the others.
-        for ((side, table, sql), result) in readable {
+        for ((side, table, sql), result) in queries.iter().zip(&mut results) {
             *result = unless_unavailable(db.select(CALL, sql, &[]).await)?.map_err(|error| {
                 Unreadable::new(*side, format!("table {}: {}", plain_name(table), chain(&error)))
             });

@@ -26,26 +26,13 @@ use crate::executor::{Row, list};
 
 #[async_trait]
 impl FailureAdmin for Admin {
-    async fn is_readable(&self) -> Result<bool, StoreError> {
-        self.0.allows("{failures}", &["SELECT"]).await
-    }
-
-    async fn exists(&self) -> Result<bool, StoreError> {
-        self.0.can_read("{failures}").await
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_failure_tables().await
-    }
-
     async fn search(
         &self,
         query: &Query,
         after: Option<Cursor>,
         limit: usize,
     ) -> Result<Vec<Cursor>, StoreError> {
-        let found = search::search(self, query, after, bounded(limit)).await?;
-        self.0.confirm_empty("{failures}", found.is_empty()).await.map(|()| found)
+        search::search(self, query, after, bounded(limit)).await
     }
 
     async fn entries(&self, ids: &[i64]) -> Result<Vec<FailureEntry>, StoreError> {
@@ -92,8 +79,7 @@ impl FailureAdmin for Admin {
     }
 
     async fn matches(&self, query: &Query) -> Result<Matches, StoreError> {
-        let matches = stats::matches(self, query).await?;
-        self.0.confirm_empty("{failures}", matches.span.is_none()).await.map(|()| matches)
+        stats::matches(self, query).await
     }
 
     async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<FailureEntry>, StoreError> {
@@ -102,8 +88,7 @@ impl FailureAdmin for Admin {
     }
 
     async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError> {
-        let stats = stats::causes(self, query, bounded(limit)).await?;
-        self.0.confirm_empty("{failures}", stats.total == 0).await.map(|()| stats)
+        stats::causes(self, query, bounded(limit)).await
     }
 
     async fn backlogs(&self, query: &Query) -> Result<Vec<Backlog>, StoreError> {
@@ -147,6 +132,10 @@ impl FailureAdmin for Admin {
         changes::import(&mut *self.0.executor().await?, scope, letters).await
     }
 
+    async fn check_import(&self) -> Result<(), StoreError> {
+        self.0.check_as_worker().await
+    }
+
     async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         changes::forget_leases(&*self.0, consumer, ids).await
     }
@@ -180,7 +169,7 @@ impl Admin {
         let parts = ["=", "<>"].map(|is| {
             format!("SELECT {columns} FROM (SELECT * FROM {{failures}} WHERE state {is} 'dead' AND {filters} {order}) AS part")
         });
-        self.0.look_up("reading stored messages", "{failures}", &parts.join(" UNION ALL ")).await
+        self.0.scan("reading stored messages", &parts.join(" UNION ALL ")).await
     }
 
     async fn scan_columns(

@@ -1,17 +1,15 @@
-//! The SQL of `AutoReplayStore`.
+//! The SQL of the stored messages that run again by themselves.
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, Scope, Stamp, State, Trigger,
-    Unfinished,
+    KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
 };
-use async_trait::async_trait;
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
-use super::{FailureTables, blocking_rows, changed_keys, duration, leasing, successors, triggers};
-use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+use super::{blocking_rows, changed_keys, duration, leasing, successors, triggers};
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list};
 
 /// The values of the column `awaits`.
 pub(super) const TRAFFIC: &str = "traffic";
@@ -27,106 +25,110 @@ const SEARCHING: &str = "looking for stored messages that can run again";
 const RUNNING: &str = "running stored messages again";
 const KEEPING: &str = "leaving dead letters to an operator";
 
-#[async_trait]
-impl AutoReplayStore for FailureTables {
-    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
-        let dialect = self.db.dialect();
-        let sql = format!(
-            "SELECT id, state, {} FROM {{failures}} {} WHERE {} AND state IN ('waiting', 'retrying', 'early') LIMIT {limit}",
-            failed_ago(dialect),
-            dialect.using("by_consumer"),
-            in_scope(dialect, scope),
-        );
-        let unfinished = |row: &Row| {
-            Some(Unfinished::new(row.int(0)?, State::parse(row.text(1)?)?, row.int(2).map(duration)))
-        };
-        Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(unfinished).collect())
-    }
+pub(super) async fn unfinished(
+    database: &dyn Database,
+    scope: &Scope,
+    limit: usize,
+) -> Result<Vec<Unfinished>, StoreError> {
+    let dialect = database.dialect();
+    let sql = format!(
+        "SELECT id, state, {} FROM {{failures}} {} WHERE {} AND state IN ('waiting', 'retrying', 'early') LIMIT {limit}",
+        failed_ago(dialect),
+        dialect.using("by_consumer"),
+        in_scope(dialect, scope),
+    );
+    let unfinished =
+        |row: &Row| Some(Unfinished::new(row.int(0)?, State::parse(row.text(1)?)?, row.int(2).map(duration)));
+    Ok(database.select(SEARCHING, &sql, &[]).await?.iter().filter_map(unfinished).collect())
+}
 
-    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
-        let dialect = self.db.dialect();
-        let sql = format!(
-            "SELECT DISTINCT {TRIGGER} FROM {{failures}} WHERE {} AND state IN ('retrying', 'dead') AND awaits IS NOT NULL",
-            in_scope(dialect, scope)
-        );
-        let rows = self.db.select(SEARCHING, &sql, &[]).await?;
-        let mut triggers = Vec::new();
-        for trigger in rows.iter().filter_map(|row| read_trigger(row, 0)) {
-            // Rows of several event types may await traffic.
-            if !triggers.contains(&trigger) {
-                triggers.push(trigger);
-            }
+pub(super) async fn triggers(database: &dyn Database, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+    let dialect = database.dialect();
+    let sql = format!(
+        "SELECT DISTINCT {TRIGGER} FROM {{failures}} WHERE {} AND state IN ('retrying', 'dead') AND awaits IS NOT NULL",
+        in_scope(dialect, scope)
+    );
+    let rows = database.select(SEARCHING, &sql, &[]).await?;
+    let mut triggers = Vec::new();
+    for trigger in rows.iter().filter_map(|row| read_trigger(row, 0)) {
+        // Rows of several event types may await traffic.
+        if !triggers.contains(&trigger) {
+            triggers.push(trigger);
         }
-        Ok(triggers)
     }
+    Ok(triggers)
+}
 
-    async fn pending(
-        &self,
-        scope: &Scope,
-        triggers: &[Trigger],
-        from: i64,
-        limit: usize,
-    ) -> Result<Vec<PendingReplay>, StoreError> {
-        let dialect = self.db.dialect();
-        let conditions = Vec::from_iter(triggers.iter().map(|trigger| has_trigger(dialect, trigger)));
-        if conditions.is_empty() {
-            return Ok(Vec::new());
-        }
-        let states = if triggers.contains(&Trigger::Traffic) { "'retrying', 'dead'" } else { "'dead'" };
-        let has_waiting = if dialect.is_mysql {
-            "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.waiting_key = f.key_id AND w.state = 'waiting')"
-        } else {
-            "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
-        };
-        let sql = format!(
-            "SELECT id, key_id, state, {}, {has_waiting}, size, {}, message_key IS NOT NULL AND {}, {} FROM {{failures}} AS f \
-             WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY f.id LIMIT {limit}",
-            failed_ago(dialect),
-            dialect.clock.micros_between("stored_at", dialect.clock.now),
-            blocking_rows::has_other_rule(scope),
-            stamp(dialect),
-            in_scope(dialect, scope),
-            conditions.join(" OR "),
-        );
-        let pending = |row: &Row| {
-            let mut it =
-                PendingReplay::new(row.int(0)?, KeyId::parse(row.text(1)?)?, State::parse(row.text(2)?)?);
-            it.failed_ago = duration(row.int(3)?);
-            it.has_waiting = row.is_true(4);
-            it.size = row.count(5).try_into().unwrap_or(usize::MAX);
-            it.stored_ago = duration(row.int(6)?);
-            it.has_other_rule = row.is_true(7);
-            it.stamp = read_stamp(row, 8);
-            Some(it)
-        };
-        Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
+pub(super) async fn pending(
+    database: &dyn Database,
+    scope: &Scope,
+    triggers: &[Trigger],
+    from: i64,
+    limit: usize,
+) -> Result<Vec<PendingReplay>, StoreError> {
+    let dialect = database.dialect();
+    let conditions = Vec::from_iter(triggers.iter().map(|trigger| has_trigger(dialect, trigger)));
+    if conditions.is_empty() {
+        return Ok(Vec::new());
     }
+    let states = if triggers.contains(&Trigger::Traffic) { "'retrying', 'dead'" } else { "'dead'" };
+    let has_waiting = if dialect.is_mysql {
+        "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.waiting_key = f.key_id AND w.state = 'waiting')"
+    } else {
+        "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
+    };
+    let sql = format!(
+        "SELECT id, key_id, state, {}, {has_waiting}, size, {}, message_key IS NOT NULL AND {}, {} FROM {{failures}} AS f \
+         WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY f.id LIMIT {limit}",
+        failed_ago(dialect),
+        dialect.clock.micros_between("stored_at", dialect.clock.now),
+        blocking_rows::has_other_rule(scope),
+        stamp(dialect),
+        in_scope(dialect, scope),
+        conditions.join(" OR "),
+    );
+    let pending = |row: &Row| {
+        let mut it =
+            PendingReplay::new(row.int(0)?, KeyId::parse(row.text(1)?)?, State::parse(row.text(2)?)?);
+        it.failed_ago = duration(row.int(3)?);
+        it.has_waiting = row.is_true(4);
+        it.size = row.count(5).try_into().unwrap_or(usize::MAX);
+        it.stored_ago = duration(row.int(6)?);
+        it.has_other_rule = row.is_true(7);
+        it.stamp = read_stamp(row, 8);
+        Some(it)
+    };
+    Ok(database.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
+}
 
-    async fn replay(
-        &self,
-        scope: &Scope,
-        rows: &[PendingReplay],
-        request: &LeaseRequest,
-    ) -> Result<Leased, StoreError> {
-        let db = &mut *self.db.executor().await?;
-        let due = make_due(db, scope, rows).await?;
-        leasing::lease_rows(db, scope, request, &due).await
-    }
+pub(super) async fn replay(
+    database: &dyn Database,
+    scope: &Scope,
+    rows: &[PendingReplay],
+    request: &LeaseRequest,
+) -> Result<Leased, StoreError> {
+    let db = &mut *database.executor().await?;
+    let due = make_due(db, scope, rows).await?;
+    leasing::lease_rows(db, scope, request, &due).await
+}
 
-    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
-        let sql = keep(self.db.dialect(), rows, NO_TRIGGER);
-        self.db.change(KEEPING, &sql, Durability::Full).await.map(drop)
-    }
+pub(super) async fn remove_triggers(database: &dyn Database, rows: &[i64]) -> Result<(), StoreError> {
+    let sql = keep(database.dialect(), rows, NO_TRIGGER);
+    database.change(KEEPING, &sql, Durability::Full).await.map(drop)
+}
 
-    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
-        let changed = changed_keys::untracked(&mut *self.db.executor().await?, scope, rows).await?;
-        if !changed.is_empty() {
-            let dialect = self.db.dialect();
-            let assignments = format!("{NO_TRIGGER}, {}", successors::assignment(dialect, None));
-            self.db.change(KEEPING, &keep(dialect, &changed, &assignments), Durability::Full).await?;
-        }
-        Ok(changed)
+pub(super) async fn keep_changed_keys(
+    database: &dyn Database,
+    scope: &Scope,
+    rows: &[PendingReplay],
+) -> Result<Vec<i64>, StoreError> {
+    let changed = changed_keys::untracked(&mut *database.executor().await?, scope, rows).await?;
+    if !changed.is_empty() {
+        let dialect = database.dialect();
+        let assignments = format!("{NO_TRIGGER}, {}", successors::assignment(dialect, None));
+        database.change(KEEPING, &keep(dialect, &changed, &assignments), Durability::Full).await?;
     }
+    Ok(changed)
 }
 
 /// Changes those of the rows that are still dead letters with a trigger.

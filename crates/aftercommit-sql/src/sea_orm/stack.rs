@@ -1,7 +1,5 @@
 //! A connection and its stack of open savepoints.
 
-use std::sync::PoisonError;
-
 use sea_orm::DbErr;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -14,7 +12,7 @@ pub(super) struct Savepoint(pub(super) u64);
 /// What a connection shares with its savepoints.
 pub(super) struct Shared<'c, C: Driver> {
     connection: Mutex<&'c mut C>,
-    stack: std::sync::Mutex<Stack>,
+    stack: parking_lot::Mutex<Stack>,
 }
 
 pub(super) struct OpenSavepoint {
@@ -44,7 +42,7 @@ impl Stack {
 
 impl<'c, C: Driver> Shared<'c, C> {
     pub(super) fn new(connection: &'c mut C) -> Self {
-        Self { connection: Mutex::new(connection), stack: std::sync::Mutex::default() }
+        Self { connection: Mutex::new(connection), stack: parking_lot::Mutex::default() }
     }
 
     /// Fails if the savepoint has ended, because its statements would become part of another transaction.
@@ -58,14 +56,14 @@ impl<'c, C: Driver> Shared<'c, C> {
         Ok(connection)
     }
 
-    pub(super) fn stack(&self) -> std::sync::MutexGuard<'_, Stack> {
-        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn stack(&self) -> parking_lot::MutexGuard<'_, Stack> {
+        self.stack.lock()
     }
 }
 
 impl<C: Driver> Drop for Shared<'_, C> {
     fn drop(&mut self) {
-        let stack = self.stack.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let stack = self.stack.get_mut();
         stack.roll_back_dropped(&mut **self.connection.get_mut());
     }
 }

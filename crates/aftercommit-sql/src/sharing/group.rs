@@ -1,13 +1,12 @@
 //! Combines concurrent calls into one, as a group commit does. Subscriptions run their periodic work at the same instants for this.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aftercommit_core::{StoreError, chain};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
-
-use super::lock;
 
 /// How long the first caller waits for others.
 const LINGER: Duration = Duration::from_millis(5);
@@ -42,8 +41,8 @@ impl<T: Clone + PartialEq, R> Groups<T, R> {
         let (group, index) = self.join(call, member);
         let lead = || async {
             tokio::time::sleep(LINGER).await;
-            lock(&self.0).retain(|_, open| open.as_ptr() != Arc::as_ptr(&group));
-            let members = lock(&group.members).clone();
+            self.0.lock().retain(|_, open| open.as_ptr() != Arc::as_ptr(&group));
+            let members = group.members.lock().clone();
             run(members).await.map(Arc::new)
         };
         match group.result.get_or_init(lead).await {
@@ -53,14 +52,14 @@ impl<T: Clone + PartialEq, R> Groups<T, R> {
     }
 
     fn join(&self, call: &'static str, member: T) -> (Arc<Group<T, R>>, usize) {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         let group = open
             .get(call)
             .and_then(Weak::upgrade)
-            .filter(|group| lock(&group.members).len() < MAX_MEMBERS)
+            .filter(|group| group.members.lock().len() < MAX_MEMBERS)
             .unwrap_or_else(|| Arc::new(Group { members: Mutex::default(), result: OnceCell::new() }));
         open.insert(call, Arc::downgrade(&group));
-        let mut members = lock(&group.members);
+        let mut members = group.members.lock();
         let index = members.iter().position(|other| *other == member).unwrap_or_else(|| {
             members.push(member);
             members.len() - 1

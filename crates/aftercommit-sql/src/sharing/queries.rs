@@ -4,7 +4,6 @@
 
 use aftercommit_core::StoreError;
 
-use super::lock;
 use crate::executor::{Database, Row};
 
 /// Runs a query together with the concurrent ones of the same call.
@@ -26,7 +25,7 @@ pub(crate) async fn poll(
     is_idle: fn(&[Row]) -> bool,
 ) -> Result<Vec<Row>, StoreError> {
     let sharing = db.sharing();
-    let was_idle = lock(&sharing.idle_polls).contains(&sql);
+    let was_idle = sharing.idle_polls.lock().contains(&sql);
     let result = if was_idle {
         let run = |all: Vec<String>| async move { db.select_unguarded(call, &union(&all)).await };
         sharing.queries.run(call, sql.clone(), run).await.map(|(index, rows)| rows_of(index, &rows))
@@ -34,9 +33,9 @@ pub(crate) async fn poll(
         db.select(call, &sql, &[]).await
     };
     if result.as_deref().is_ok_and(is_idle) {
-        lock(&sharing.idle_polls).insert(sql);
+        sharing.idle_polls.lock().insert(sql);
     } else {
-        lock(&sharing.idle_polls).remove(&sql);
+        sharing.idle_polls.lock().remove(&sql);
     }
     result
 }

@@ -6,10 +6,10 @@ mod tls;
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
-use std::sync::{Mutex, PoisonError};
 
 use aftercommit_core::ConfigError;
 use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
@@ -90,7 +90,7 @@ fn without_host(text: &str) -> Option<Url> {
 /// A program may parse its URL several times.
 fn warn_once(warning: &str) {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+    if LOGGED.lock().insert(warning.to_owned()) {
         tracing::warn!("the PostgreSQL URL: {warning}");
     }
 }

@@ -102,9 +102,9 @@ async fn dead_letter_that_a_retry_of_its_key_overtakes_stays_dead<S: Store>(data
     it.expect(0, &[(State::Retrying, 1), (State::Dead, 1)]).await;
     it.make_due().await;
     it.expect(1, &DEAD).await;
-    let store = database.store.failure_store().unwrap();
+    let store = database.store.failure_store();
     let scope = Scope::of(&it.subscription);
-    eventually(async || store.auto_replays().unwrap().triggers(&scope).await.unwrap(), vec![]).await;
+    eventually(async || store.triggers(&scope).await.unwrap(), vec![]).await;
     it.expect(1, &DEAD).await;
     assert_eq!(it.recorder.succeeded(), ["a-2"]);
     stop(running).await;
@@ -136,7 +136,7 @@ async fn provisional_dead_letter_blocks_its_key_until_it_is_resolved<S: Store>(d
         let scope = Scope::of(&it.subscription);
         let record = Record::new(&scope, message("a", 2).into(), MessageId::new("a-2").ok());
         let mut session = database.store.open().await.unwrap();
-        assert!(session.failures().unwrap().append(&scope, &[record]).await.unwrap(), "the key is blocked");
+        assert!(session.failures().append(&scope, &[record]).await.unwrap(), "the key is blocked");
         drop(session);
 
         if is_deleted_with_sql {
@@ -157,9 +157,9 @@ async fn retry_that_an_operator_dead_letters_stays_dead<S: Store>(database: &Dat
     let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
     it.send([message("a", 1)]).await;
     it.expect(0, &[(State::Retrying, 1)]).await;
-    let (admin, store) = (database.store.failure_admin().unwrap(), database.store.failure_store().unwrap());
+    let (admin, store) = (database.store.failure_admin(), database.store.failure_store());
     let scope = Scope::of(&it.subscription);
-    let triggers = async || store.auto_replays().unwrap().triggers(&scope).await.unwrap().len();
+    let triggers = async || store.triggers(&scope).await.unwrap().len();
     eventually(
         async || {
             database.store.edit(Edit::AgeDueTimes(Duration::from_secs(1))).await;
@@ -169,7 +169,7 @@ async fn retry_that_an_operator_dead_letters_stays_dead<S: Store>(database: &Dat
     )
     .await;
     stop(running).await;
-    let row = store.auto_replays().unwrap().unfinished(&scope, 1).await.unwrap()[0].id;
+    let row = store.unfinished(&scope, 1).await.unwrap()[0].id;
     assert_eq!(admin.dead_letter(&[row]).await.unwrap(), [row]);
     assert_eq!(triggers().await, 0);
 }
@@ -226,8 +226,8 @@ async fn overtaken_or_rejected_dead_letters_stay_after_a_deployment<S: Store>(da
         stop(old).await;
         let new = deploy(&it, 2).await;
         it.expect(applied.len(), &[(State::Dead, 5 - applied.len() as u64)]).await;
-        let store = database.store.failure_store().unwrap();
-        assert_eq!(store.auto_replays().unwrap().triggers(&Scope::of(&it.subscription)).await.unwrap(), []);
+        let store = database.store.failure_store();
+        assert_eq!(store.triggers(&Scope::of(&it.subscription)).await.unwrap(), []);
         let mut succeeded = it.recorder.succeeded();
         succeeded.sort();
         assert_eq!(succeeded, applied);
@@ -241,7 +241,7 @@ async fn dead_letter_runs_before_its_backlog_after_blocking_is_turned_off<S: Sto
     it.send([refund("a", 1), order("a", 2), order("a", 3)]).await;
     it.expect(0, &[(State::Dead, 1), (State::Waiting, 2)]).await;
     // A backlog that is due would run at the start, and the dead letter would be kept as overtaken.
-    let store = database.store.failure_store().unwrap();
+    let store = database.store.failure_store();
     let scope = Scope::of(&it.subscription);
     let next_due = async || store.pending(&scope).await.unwrap().next_due;
     eventually(async || next_due().await.is_some_and(|due| due > Duration::from_mins(1)), true).await;
@@ -257,13 +257,13 @@ async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(databas
     let change_key_a = |message: &Message| message.key.as_ref().filter(|key| *key == "a").map(|_| "changed");
     for is_rolled_back in [false, true] {
         let it = harness(database, retry().blocking_keys()).await;
-        let store = database.store.failure_store().unwrap();
+        let store = database.store.failure_store();
         let scope = Scope::of(&it.subscription);
         let first = deploy(&it, 1).await;
         it.send([refund("a", 1), refund("b", 1)]).await;
         it.expect(0, &[(State::Dead, 2)]).await;
-        let triggers = store.auto_replays().unwrap().triggers(&scope).await.unwrap();
-        let pending = async || store.auto_replays().unwrap().pending(&scope, &triggers, 0, 9).await.unwrap();
+        let triggers = store.triggers(&scope).await.unwrap();
+        let pending = async || store.pending_replays(&scope, &triggers, 0, 9).await.unwrap();
         stop(first).await;
 
         let second = it.start(routing(&it, 1).await.key_from(change_key_a)).await;
@@ -280,7 +280,7 @@ async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(databas
         eventually(async || pending().await.len(), 0).await;
         it.expect(2, &DEAD).await;
         assert_eq!(it.recorder.succeeded(), ["a-2", "b-1"]);
-        let kept = database.store.failure_admin().unwrap().overtaken(&by_id("a-1"), 9).await.unwrap();
+        let kept = database.store.failure_admin().overtaken(&by_id("a-1"), 9).await.unwrap();
         assert_eq!(Vec::from_iter(kept.into_values()), [Objection::MaybeOvertaken]);
         stop(third).await;
         let failures = StoredFailures::new(&database.store).unwrap();
@@ -300,7 +300,7 @@ async fn blocked_messages_are_counted_behind_their_blocker<S: Store>(database: &
         let running = deploy(&it, 1).await;
         it.send([refund("a", 1), order("a", 2), order("a", 3), order("a", 4), order("b", 1), order("b", 2)])
             .await;
-        let store = database.store.failure_store().unwrap();
+        let store = database.store.failure_store();
         let scope = Scope::of(&it.subscription);
         let summary = |Blockage { messages, keys, blocker, .. }| {
             (messages, keys, blocker.message_id.unwrap(), blocker.messages, blocker.is_dead)
@@ -308,8 +308,8 @@ async fn blocked_messages_are_counted_behind_their_blocker<S: Store>(database: &
         let (messages, keys, id, behind, is_dead) = expected;
         let expected = Some((messages, keys, id.to_owned(), behind, is_dead));
         eventually(async || store.blockage(&scope).await.unwrap().map(summary), expected.clone()).await;
-        let control = database.store.consumer_control().unwrap();
-        let blocked = control.facts().unwrap().backlogs().await.unwrap().blocked.unwrap().remove(0);
+        let control = database.store.consumer_control();
+        let blocked = control.backlogs().await.unwrap().blocked.unwrap().remove(0);
         assert_eq!(blocked.blocker.command(), format!("{command} {}", blocked.blocker.position));
         assert_eq!(Some(summary(blocked)), expected);
         stop(running).await;

@@ -21,9 +21,9 @@ use test_support::suites::AnyStore;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Database, HOUR, SqlStore, Store};
-use crate::harness::{Recorder, stop};
+use crate::harness::{Recorder, eventually, stop};
 
-on_each_database!(with_model[loss_is_recorded_until_it_is_acknowledged, loss_of_a_broker_with_inexact_counts_is_uncertain], loss_is_logged_without_its_table);
+on_each_database!(with_model[loss_is_recorded_until_it_is_acknowledged, loss_of_a_broker_with_inexact_counts_is_uncertain], loss_is_recorded_once_its_table_can_be_written);
 
 #[derive(Default)]
 struct Reporting {
@@ -133,7 +133,7 @@ impl Broker for Reporting {
 }
 
 async fn recorded(store: &impl InboxStore) -> Vec<RecordedLoss> {
-    store.consumer_control().unwrap().facts().unwrap().reports().await.unwrap().losses.unwrap()
+    store.consumer_control().reports().await.unwrap().losses.unwrap()
 }
 
 async fn loss_is_recorded_until_it_is_acknowledged<S: Store>(database: &Database<S>) {
@@ -145,7 +145,7 @@ async fn loss_is_recorded_until_it_is_acknowledged<S: Store>(database: &Database
     let losses = recorded(&database.store).await;
     let described = losses.iter().map(|it| format!("{} on {}: {}", it.consumer, it.source, it.loss));
     assert_eq!(Vec::from_iter(described), ["billing on orders: offsets 10 to 909 in partition 0"]);
-    database.store.consumer_control().unwrap().facts().unwrap().delete_losses(&losses).await.unwrap();
+    database.store.consumer_control().delete_losses(&losses).await.unwrap();
     stop(running).await;
     assert_eq!(recorded(&database.store).await, []);
 }
@@ -160,17 +160,21 @@ async fn loss_of_a_broker_with_inexact_counts_is_uncertain<S: Store>(database: &
         Vec::from_iter(losses.iter().map(|it| (&*it.loss.partition, it.loss.is_certain))),
         [("partition 0", false)]
     );
-    database.store.consumer_control().unwrap().facts().unwrap().delete_losses(&losses).await.unwrap();
+    database.store.consumer_control().delete_losses(&losses).await.unwrap();
     assert_eq!(recorded(&database.store).await, []);
 }
 
-async fn loss_is_logged_without_its_table<S: SqlStore>(database: &Database<S>) {
-    database.store.execute("DROP TABLE {s}.inbox_losses").await;
-    let (broker, partition) =
-        (Arc::new(Reporting::default()), format!("partition {}", rand::random::<u64>()));
+async fn loss_is_recorded_once_its_table_can_be_written<S: SqlStore>(database: &Database<S>) {
+    let broker = Arc::new(Reporting::default());
+    let partition = format!("partition {}", rand::random::<u64>());
     let running = broker.start(database.sandbox.store(4).await.unwrap()).await;
-    timeout(test_support::broker::TIMEOUT, broker.report(&partition, 20)).await.unwrap();
-    assert_eq!(logs::count(&["ERROR", &partition, "inbox_losses"]), 1);
+    database.store.execute("ALTER TABLE {s}.inbox_losses RENAME COLUMN kind TO broken").await;
+    let repair = async {
+        eventually(async || logs::count(&[&partition, "kind"]) > 0, true).await;
+        database.store.execute("ALTER TABLE {s}.inbox_losses RENAME COLUMN broken TO kind").await;
+    };
+    tokio::join!(broker.report(&partition, 20), repair);
+    assert_eq!(database.store.consumer_control().reports().await.unwrap().losses.unwrap().len(), 1);
     stop(running).await;
 }
 
@@ -280,7 +284,7 @@ fn only_another_identity_is_a_loss_and_it_is_reported_once() {
                 sleep(Duration::from_mins(2)).await;
                 let losses = recorded(&store).await;
                 assert_eq!(losses.len(), count, "{state:?}");
-                store.consumer_control().unwrap().facts().unwrap().delete_losses(&losses).await.unwrap();
+                store.consumer_control().delete_losses(&losses).await.unwrap();
             }
             stop(running).await;
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_conformance::store::{Act, Lost};
 use aftercommit_core::{Failure, Fault};
 use aftercommit_inbox::retention::ProgressReport;
-use aftercommit_inbox::{ConsumerError, Deduplicator, OnceError, Retention, RetentionStore};
+use aftercommit_inbox::{ConsumerError, Deduplicator, OnceError, Retention};
 use aftercommit_sql::PgInbox;
 use futures_util::future::{FutureExt as _, join_all};
 use tokio::sync::Notify;
@@ -183,13 +183,10 @@ async fn ids_are_validated_and_scoped_by_consumer<S: Store>(database: &Database<
     }
 }
 
-async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store + RetentionStore>(
-    database: &Database<S>,
-) {
-    let progress = database.store.progress_store().unwrap();
+async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store>(database: &Database<S>) {
     let mut behind = ProgressReport::new(billing(), "kafka", "orders", "another instance");
     behind.consumed_through = Some(time::OffsetDateTime::now_utc() - HOUR);
-    progress.record(&behind).await.unwrap();
+    database.store.record_progress(&behind).await.unwrap();
     let inbox = instance(database).await;
     apply(database, &inbox, "before the backlog").await.unwrap();
     database.pass(HOUR * 2).await;
@@ -200,11 +197,11 @@ async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store + R
     let _pruning = builder.retention(Duration::from_secs(5)).start().await.unwrap();
     let ids = async || Vec::from_iter(database.sandbox.claims().await.unwrap().into_iter().map(|(_, id)| id));
     eventually(&ids, vec!["during the backlog".to_owned()]).await;
-    progress.forget(&billing(), "kafka", "orders").await.unwrap();
+    database.store.forget_progress(&billing(), "kafka", "orders").await.unwrap();
     eventually(&ids, Vec::new()).await;
 }
 
-async fn invalid_settings_are_refused<S: Store + RetentionStore>(database: &Database<S>) {
+async fn invalid_settings_are_refused<S: Store>(database: &Database<S>) {
     let builder = async |name| Deduplicator::builder(database.sandbox.store(6).await.unwrap(), name);
     for invalid in [
         builder("").await,

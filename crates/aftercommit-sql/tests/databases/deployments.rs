@@ -28,18 +28,17 @@ fn record(source: &str, settings: &str) -> Deployment {
 }
 
 async fn record_is_added_once_and_then_only_replaced_or_forgotten<S: Store>(database: &Database<S>) {
-    let control = database.store.consumer_control().unwrap();
-    let store = control.deployments().unwrap();
+    let store = database.store.consumer_control();
     let announced = record("{orders}", r#"{"stage":"announced"}"#);
     let started = record("{orders}", r#"{"stage":"started","names":["é\\ '"]}"#);
     let other = record("{Orders}", r#"{"stage":"started"}"#);
     for deployment in [&announced, &started, &other] {
-        store.add(deployment).await.unwrap();
+        store.add_deployment(deployment).await.unwrap();
     }
-    assert_eq!(store.all().await.unwrap(), [other.clone(), announced.clone()]);
-    store.replace(&started).await.unwrap();
-    store.forget(&other).await.unwrap();
-    assert_eq!(store.all().await.unwrap(), std::slice::from_ref(&started));
+    assert_eq!(store.deployments().await.unwrap(), [other.clone(), announced.clone()]);
+    store.replace_deployment(&started).await.unwrap();
+    store.forget_deployment(&other).await.unwrap();
+    assert_eq!(store.deployments().await.unwrap(), std::slice::from_ref(&started));
     assert_eq!(started.stage, Stage::Started);
 }
 
@@ -61,8 +60,7 @@ async fn count_rows<S: ProducerStore>(store: &S, table: &str) -> u64 {
 }
 
 async fn rebuild_resets_tables_and_inbox_together_or_not_at_all<S: ProducerStore>(database: &Database<S>) {
-    let control = database.store.consumer_control().unwrap();
-    let store = control.deployments().unwrap();
+    let store = database.store.consumer_control();
     database.insert_records("billing", (0..2500).map(|number| format!("{{events}}-{number}"))).await;
     database.insert_records("other", ["{events}-1"]).await;
     let table = projection(&database.store).await;
@@ -134,8 +132,7 @@ async fn only_messages_that_are_new_in_a_rebuild_append_events<S: ProducerStore>
         |store, handler| Consumer::new(store, handler).max_batch(5),
         |store, handler| Consumer::batch(store, handler),
     ];
-    let control = database.store.consumer_control().unwrap();
-    let store = control.deployments().unwrap();
+    let store = database.store.consumer_control();
     let outbox = database.store.new_outbox();
     let tables = [projection(&database.store).await];
     let history = || (0..20).map(|number| message("old", number)).chain([message("bad", 0)]);

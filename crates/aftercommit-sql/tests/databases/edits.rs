@@ -20,10 +20,11 @@ pub(crate) fn sql<S: SqlStore>(edit: Edit) -> String {
             time,
             &[
                 ("instances", &["seen_at"]),
+                ("audit", &["updated_at"]),
                 ("messages", &["processed_at"]),
                 ("attempts", &["first_failed_at", "last_failed_at"]),
                 ("leases", &["acquired_at", "expires_at"]),
-                ("retention", &["behind_at", "caught_up_at", "prune_started_at", "pruned_through"]),
+                ("retention", &["caught_up_at", "prune_started_at", "pruned_through"]),
             ],
         ),
         Edit::AgeActivity(time) => {

@@ -143,7 +143,7 @@ impl<'a, S: Store> Harness<'a, S> {
     /// Waits until the source is empty, the inbox has this many records, and the failure table exactly these rows.
     pub(crate) async fn expect(&self, records: usize, rows: &[(State, u64)]) {
         let state = async || {
-            let totals = self.database.store.failure_store().unwrap().totals(&billing()).await.unwrap();
+            let totals = self.database.store.failure_store().totals(&billing()).await.unwrap();
             let depth = self.broker.depth(&self.subscription.source).unwrap();
             (
                 depth.ready + depth.unsettled,

@@ -1,5 +1,7 @@
 //! The activity that consumers record for operators, and the audit log.
 
+use std::time::Duration;
+
 use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
 use aftercommit_inbox::audit::{AuditFilter, Change, Progress, Status};
 use aftercommit_inbox::control::Activity;
@@ -12,17 +14,16 @@ use crate::harness::{Harness, Mode, eventually, message, stop};
 on_each_database!(
     with_model [
         activity_is_summed_across_instances_and_kept_for_one_hour,
+        audit_log_stores_arbitrary_text_and_stop_requests,
     ],
     consumers_are_found_in_every_table,
-    audit_log_stores_arbitrary_text_and_stop_requests,
 );
 
 async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(database: &Database<S>) {
     let retry = RetryPolicy::new([HOUR]).unwrap();
     let subscription =
         Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
-    let (harness, control) =
-        (Harness::new(database, subscription).await, database.store.consumer_control().unwrap());
+    let (harness, control) = (Harness::new(database, subscription).await, database.store.consumer_control());
     for consumer in ["billing", "stopped"] {
         let mut old = Activity::default();
         (old.consumer, old.source, old.handled) = (consumer.to_owned(), "retired".to_owned(), 1000);
@@ -40,11 +41,18 @@ async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(dat
     stop(running).await;
 
     let totals = async || {
-        let minutes = control.activity().await.unwrap().into_iter().filter(|it| it.consumer == "billing");
+        let minutes = control
+            .reports()
+            .await
+            .unwrap()
+            .activity
+            .unwrap()
+            .into_iter()
+            .filter(|it| it.consumer == "billing");
         minutes.fold([0; 3], |[a, b, c], it| [a + it.handled, b + it.retried, c + it.dead_lettered])
     };
     eventually(totals, [38, 1, 1]).await;
-    let minutes = control.activity().await.unwrap();
+    let minutes = control.reports().await.unwrap().activity.unwrap();
     let (first, last) = (&minutes[0], minutes.last().unwrap());
     assert_eq!((first.failures, first.minutes_ago < 5), (FailureStorage::Database, true));
     assert_eq!(
@@ -68,26 +76,24 @@ async fn consumers_are_found_in_every_table<S: SqlStore>(database: &Database<S>)
     );
 }
 
-async fn audit_log_stores_arbitrary_text_and_stop_requests<S: SqlStore>(database: &Database<S>) {
-    let (log, mut change, mut progress) =
-        (database.store.audit_log().unwrap(), Change::default(), Progress::default());
-    let first = log.begin(&change).await.unwrap();
+async fn audit_log_stores_arbitrary_text_and_stop_requests<S: Store>(database: &Database<S>) {
+    let log = database.store.consumer_control();
+    let mut change = Change::default();
+    let mut progress = Progress::default();
+    let first = log.begin_change(&change).await.unwrap();
     (change.operator, change.target) = ("o'brien\\".to_owned(), "it's {audit} $1 é".to_owned());
     (change.message_id, change.selected) = (Some("m'1".to_owned()), Some(7));
-    let second = log.begin(&change).await.unwrap();
+    let second = log.begin_change(&change).await.unwrap();
     (progress.changed, progress.kept, progress.note) = (4, 1, "'; --".to_owned());
-    assert!(!log.update(second, &progress).await.unwrap());
+    assert!(!log.update_change(second, &progress).await.unwrap());
     for operator in ["alice", "bob"] {
         log.request_stop(second, operator).await.unwrap();
     }
     progress.status = Status::Stopped;
-    assert!(log.update(second, &progress).await.unwrap());
-    database
-        .store
-        .execute(&format!("UPDATE {{s}}.inbox_audit SET updated_at = {}", S::shifted("updated_at", -31)))
-        .await;
+    assert!(log.update_change(second, &progress).await.unwrap());
+    database.pass(Duration::from_secs(31)).await;
 
-    let all = log.list(&AuditFilter::default(), 10).await.unwrap();
+    let all = log.changes(&AuditFilter::default(), 10).await.unwrap();
     assert_eq!(
         (&all[0].change, &all[0].progress, all[0].stopped_by.as_deref()),
         (&change, &progress, Some("alice"))
@@ -96,7 +102,7 @@ async fn audit_log_stores_arbitrary_text_and_stop_requests<S: SqlStore>(database
     let [mut older, mut named] = [(); 2].map(|()| AuditFilter::default());
     (older.through, named.message_id) = (Some(first), change.message_id);
     assert_eq!(
-        [log.list(&older, 10).await.unwrap(), log.list(&named, 10).await.unwrap()],
+        [log.changes(&older, 10).await.unwrap(), log.changes(&named, 10).await.unwrap()],
         [&all[1..], &all[..1]]
     );
 }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, MessageId, Subscription};
+use aftercommit_core::{ConsumerName, MessageId, Subscription};
 use aftercommit_inbox::Session as _;
 use aftercommit_inbox::control::{Instance, InstanceState};
 use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::retention::ProgressReport;
 use aftercommit_model_store::Edit;
 
-use crate::database::{Database, HOUR, SqlStore, Store, billing};
+use crate::database::{Database, HOUR, Store, billing};
 
 on_each_database!(
     with_model [
@@ -25,7 +25,6 @@ on_each_database!(
         heartbeats_do_not_exhaust_the_pool_during_an_open_transaction,
         instance_without_heartbeats_is_unresponsive_and_then_expires,
     ],
-    missing_success_table_is_named,
 );
 
 fn report(source: &str, instance: &str, hours: Option<u64>) -> ProgressReport {
@@ -36,72 +35,78 @@ fn report(source: &str, instance: &str, hours: Option<u64>) -> ProgressReport {
 
 async fn cutoff_follows_the_slowest_source_and_the_longest_retention<S: Store>(db: &Database<S>) {
     const ODD: &str = "re'funds {sources} \\ $1";
-    let store = db.store.progress_store().unwrap();
+    let store = &db.store;
     let (mut orders, mut refunds) = (report("orders", "a", Some(5)), report(ODD, "a", Some(2)));
-    let now = store.record(&refunds).await.unwrap().now.replace_nanosecond(0).unwrap();
+    let now = store.record_progress(&refunds).await.unwrap().now.replace_nanosecond(0).unwrap();
     (orders.consumed_through, refunds.consumed_through) = (Some(now), Some(now - HOUR));
-    assert_eq!(store.record(&orders).await.unwrap().cutoff(), None);
-    assert_eq!(store.record(&refunds).await.unwrap().cutoff(), Some(now - 6 * HOUR));
+    assert_eq!(store.record_progress(&orders).await.unwrap().cutoff(), None);
+    assert_eq!(store.record_progress(&refunds).await.unwrap().cutoff(), Some(now - 6 * HOUR));
     assert_eq!(db.store.stats(None).await.unwrap()[0].cutoff(HOUR), Some(now - 6 * HOUR));
-    store.forget(&billing(), "kafka", ODD).await.unwrap();
+    store.forget_progress(&billing(), "kafka", ODD).await.unwrap();
     assert_eq!(db.store.retention_states(None).await.unwrap()[0].cutoff(HOUR), Some(now - 5 * HOUR));
     orders.retention = Some(8 * HOUR);
-    assert_eq!(store.record(&orders).await.unwrap().cutoff(), Some(now - 8 * HOUR));
+    assert_eq!(store.record_progress(&orders).await.unwrap().cutoff(), Some(now - 8 * HOUR));
 }
 
 async fn successor_replaces_a_report_once_it_has_consumed_past_its_expiry<S: Store>(db: &Database<S>) {
-    let store = db.store.progress_store().unwrap();
+    let store = &db.store;
     let (mut killed, mut successor) = (report("orders", "a", Some(5)), report("orders", "b", None));
-    let now = store.record(&killed).await.unwrap().now.replace_nanosecond(0).unwrap();
+    let now = store.record_progress(&killed).await.unwrap().now.replace_nanosecond(0).unwrap();
     (killed.consumed_through, killed.expires_in) = (Some(now - HOUR), HOUR);
-    store.record(&killed).await.unwrap();
+    store.record_progress(&killed).await.unwrap();
     for (consumed, expected) in [
         (None, (now - HOUR, Some(5 * HOUR))),
         (Some(now + HOUR / 2), (now - HOUR, Some(5 * HOUR))),
         (Some(now + 2 * HOUR), (now + 2 * HOUR, None)),
     ] {
         successor.consumed_through = consumed;
-        store.record(&successor).await.unwrap();
+        store.record_progress(&successor).await.unwrap();
         let summary = db.store.retention_states(Some("billing")).await.unwrap().remove(0);
         assert_eq!((summary.caught_up_at.unwrap(), summary.retention), expected);
     }
 }
 
 async fn expired_report_stays_until_every_instance_has_passed_it<S: Store>(db: &Database<S>) {
-    let store = db.store.progress_store().unwrap();
-    let now =
-        store.record(&report("orders", "killed", None)).await.unwrap().now.replace_nanosecond(0).unwrap();
+    let store = &db.store;
+    let now = store
+        .record_progress(&report("orders", "killed", None))
+        .await
+        .unwrap()
+        .now
+        .replace_nanosecond(0)
+        .unwrap();
     for (instance, consumed, expected) in
         [("slow", now - HOUR, None), ("fast", now + 2 * HOUR, None), ("slow", now + HOUR, Some(now + HOUR))]
     {
         let mut report = report("orders", instance, None);
         (report.consumed_through, report.expires_in) = (Some(consumed), 9 * HOUR);
-        assert_eq!(store.record(&report).await.unwrap().sources[0].consumed_through, expected);
+        assert_eq!(store.record_progress(&report).await.unwrap().sources[0].consumed_through, expected);
     }
 }
 
 async fn one_instance_gets_the_turn_to_prune<S: Store>(db: &Database<S>) {
-    let store = db.store.progress_store().unwrap();
+    let store = &db.store;
     let mut reports = ["a", "b", "c"].map(|instance| report("orders", instance, Some(1)));
     for report in &mut reports {
         (report.prune_interval, report.expires_in) = (Some(HOUR), HOUR);
-        let recorded = store.record(report).await.unwrap();
+        let recorded = store.record_progress(report).await.unwrap();
         assert!(!recorded.may_prune, "the progress is unknown");
         report.consumed_through = Some(recorded.now);
     }
-    let turns =
-        futures_util::future::try_join_all(reports.iter().chain(&reports).map(|report| store.record(report)));
+    let turns = futures_util::future::try_join_all(
+        reports.iter().chain(&reports).map(|report| store.record_progress(report)),
+    );
     assert_eq!(turns.await.unwrap().iter().filter(|recorded| recorded.may_prune).count(), 1);
 }
 
 /// Takes the turn to prune, moves its time into the future, and returns whether the next report gets another.
 async fn may_prune_with_a_turn_ahead<S: Store>(db: &Database<S>, ahead: Duration) -> bool {
-    let (store, mut report) = (db.store.progress_store().unwrap(), report("orders", "a", Some(1)));
+    let (store, mut report) = (&db.store, report("orders", "a", Some(1)));
     report.prune_interval = Some(HOUR);
-    report.consumed_through = Some(store.record(&report).await.unwrap().now);
-    assert!(store.record(&report).await.unwrap().may_prune);
+    report.consumed_through = Some(store.record_progress(&report).await.unwrap().now);
+    assert!(store.record_progress(&report).await.unwrap().may_prune);
     db.store.edit(Edit::PostponePruneTurn(ahead)).await;
-    store.record(&report).await.unwrap().may_prune
+    store.record_progress(&report).await.unwrap().may_prune
 }
 
 /// On PostgreSQL, a report's time is fixed before it waits for the lock of the report that takes the turn.
@@ -114,7 +119,7 @@ async fn pruning_resumes_after_the_clock_is_set_back<S: Store>(db: &Database<S>)
 }
 
 async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(db: &Database<S>) {
-    let (control, mut instance) = (db.store.consumer_control().unwrap(), Instance::default());
+    let (control, mut instance) = (db.store.consumer_control(), Instance::default());
     (instance.consumer, instance.state) = ("billing".to_owned(), InstanceState::CircuitOpen);
     control.heartbeat(&instance).await.unwrap();
     (instance.lag, instance.last_error) = (Some(7), Some("it's\0 {pauses}".to_owned()));
@@ -129,7 +134,7 @@ async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(
 }
 
 async fn heartbeats_do_not_exhaust_the_pool_during_an_open_transaction<S: Store>(db: &Database<S>) {
-    let (control, instance) = (db.store.consumer_control().unwrap(), Instance::default());
+    let (control, instance) = (db.store.consumer_control(), Instance::default());
     let mut handler = db.store.open().await.unwrap();
     handler.begin().await.unwrap();
     let heartbeats = futures_util::future::try_join_all((0..20).map(|_| control.heartbeat(&instance)));
@@ -141,7 +146,7 @@ async fn heartbeats_do_not_exhaust_the_pool_during_an_open_transaction<S: Store>
 }
 
 async fn latest_success_of_each_source_is_kept<S: Store>(db: &Database<S>) {
-    let control = db.store.consumer_control().unwrap();
+    let control = db.store.consumer_control();
     for (hours, expected) in [(2, 2), (3, 2), (1, 1), (0, 0)] {
         control.record_success(&billing(), "orders", hours * HOUR).await.unwrap();
         let age = control.last_success(&billing(), "orders").await.unwrap().unwrap();
@@ -151,20 +156,8 @@ async fn latest_success_of_each_source_is_kept<S: Store>(db: &Database<S>) {
     assert_eq!(control.last_success(&ConsumerName::new("mail").unwrap(), "orders").await.unwrap(), None);
 }
 
-async fn missing_success_table_is_named<S: SqlStore>(db: &Database<S>) {
-    db.store.execute("DROP TABLE {s}.inbox_successes").await;
-    let control = db.store.consumer_control().unwrap();
-    control.check().await.unwrap();
-    for error in [
-        control.record_success(&billing(), "orders", HOUR).await.unwrap_err(),
-        control.last_success(&billing(), "orders").await.unwrap_err(),
-    ] {
-        assert!(error.fault() == Fault::Schema && error.to_string().contains("inbox_successes"), "{error:?}");
-    }
-}
-
 async fn concurrent_calls_get_their_own_results<S: Store>(db: &Database<S>) {
-    let (control, failures) = (db.store.consumer_control().unwrap(), db.store.failure_store().unwrap());
+    let (control, failures) = (db.store.consumer_control(), db.store.failure_store());
     let scopes = ["a", "b", "c", "b"].map(|name| Scope::of(&Subscription::new(name, "orders").unwrap()));
     let call = async |scope: &Scope| {
         let mut instance = Instance::default();

@@ -1,19 +1,27 @@
 //! When a relay polls, in virtual time.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Broker as _, Destination, Fault, Message, StoreError, Subscription};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Relay, Running, Token, Unsent};
+use aftercommit_outbox::routes::RouteRecord;
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Relay, Running, Token, Unsent,
+    WakeHandle,
+};
 use async_trait::async_trait;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use test_support::model::in_virtual_time;
+use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MILLI: Duration = Duration::from_millis(1);
+const NO_ROUTES: &str = "these relays require no consumer";
 
 #[derive(Default)]
 struct State {
@@ -42,8 +50,20 @@ impl OutboxStore for Outbox {
     }
 
     async fn append(&self, (): &mut (), _: &[Event]) -> Result<(), StoreError> {
-        Err(StoreError::new(Fault::Refused, "the tests add their events directly"))
+        unreachable!("the tests add their events directly")
     }
+
+    async fn schedule(&self, (): &mut (), _: &[Event], _: SystemTime) -> Result<(), StoreError> {
+        unreachable!("the tests add their events directly")
+    }
+
+    async fn cancel(&self, (): &mut (), _: &str) -> Result<Cancellation, StoreError> {
+        Ok(Cancellation::NotFound)
+    }
+
+    fn wake_relays(&self) {}
+
+    async fn forward_wake_ups(&self, _: WakeHandle) {}
 
     async fn claim(
         &self,
@@ -89,6 +109,51 @@ impl OutboxStore for Outbox {
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         Ok(Backlog::default())
+    }
+
+    async fn record_heartbeat(&self, _: &RelayHeartbeat) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
+        Ok(None)
+    }
+
+    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        Ok(OffsetDateTime::now_utc())
+    }
+
+    async fn route(&self, _: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
+        unreachable!("{NO_ROUTES}")
+    }
+
+    async fn record_missing(&self, _: &Subscription, _: Option<OffsetDateTime>) -> Result<(), StoreError> {
+        unreachable!("{NO_ROUTES}")
+    }
+
+    async fn record_verified(
+        &self,
+        _: &Subscription,
+        _: OffsetDateTime,
+        _: Option<i64>,
+    ) -> Result<(), StoreError> {
+        unreachable!("{NO_ROUTES}")
+    }
+
+    async fn revoke_claims(&self, _: Duration) -> Result<(), StoreError> {
+        unreachable!("{NO_ROUTES}")
+    }
+
+    async fn republish(&self, _: RangeInclusive<OffsetDateTime>, _: usize) -> Result<usize, StoreError> {
+        unreachable!("{NO_ROUTES}")
+    }
+
+    async fn prune_before(&self, _: OffsetDateTime, _: Duration, _: usize) -> Result<usize, StoreError> {
+        unreachable!("{NO_ROUTES}")
     }
 }
 

@@ -13,12 +13,12 @@ use time::OffsetDateTime;
 use crate::database::{Database, HOUR, Store};
 use crate::harness::{Harness, Mode, message, stop};
 
-on_each_database!(
+on_each_database!(with_model [
     only_an_applied_newer_message_overtakes_a_dead_letter,
     overtaking_is_unknown_without_blocking_keys,
     leased_retry_stays_a_dead_letter_and_unblocks_its_key,
     moved_rows_keep_their_order_and_identity,
-);
+]);
 
 fn subscription(source: &str) -> Subscription {
     let retry = RetryPolicy::new([HOUR]).unwrap().blocking_keys();
@@ -27,7 +27,7 @@ fn subscription(source: &str) -> Subscription {
 
 /// Each id with its objection, sorted.
 async fn overtaken<S: Store>(database: &Database<S>, filter: DeadLetterFilter) -> Vec<String> {
-    let admin = database.store.failure_admin().unwrap();
+    let admin = database.store.failure_admin();
     let rows = admin.overtaken(&Query::new(filter), usize::MAX).await.unwrap();
     let entries = admin.entries(&Vec::from_iter(rows.keys().copied())).await.unwrap().into_iter();
     let mut found = Vec::from_iter(
@@ -48,7 +48,7 @@ async fn enqueue<S: Store>(
     messages: impl IntoIterator<Item = Message>,
 ) {
     let records = Vec::from_iter(messages.into_iter().map(|message| record(scope, message)));
-    database.store.failure_store().unwrap().enqueue(scope, &records).await.unwrap();
+    database.store.failure_store().enqueue(scope, &records).await.unwrap();
 }
 
 /// Stores a failure of `a-0`, as the instance does that has loaded its row.
@@ -56,7 +56,7 @@ async fn retry<S: Store>(database: &Database<S>, scope: &Scope, row: i64) {
     let (now, mut session) = (OffsetDateTime::now_utc(), database.store.open().await.unwrap());
     let attempt = Attempt::new(FailureClass::Transient, "timed out", Failures::new(1, now, now));
     let (record, transition) = (record(scope, message("a", 0)), Transition::failed(attempt, Some(HOUR)));
-    session.failures().unwrap().store(scope, &record, Some(row), &transition).await.unwrap();
+    session.failures().store(scope, &record, Some(row), &transition).await.unwrap();
 }
 
 /// Leases the first row for an hour.
@@ -65,7 +65,7 @@ async fn lease<S: Store>(database: &Database<S>, scope: &Scope) -> i64 {
     (request.owner, request.duration) = ("frozen".to_owned(), HOUR);
     let limits = &mut request.limits;
     (limits.keys, limits.rows, limits.rows_per_key, limits.bytes) = (1, 1, 1, usize::MAX);
-    database.store.failure_store().unwrap().lease(scope, &request).await.unwrap().rows[0].id
+    database.store.failure_store().lease(scope, &request).await.unwrap().rows[0].id
 }
 
 async fn only_an_applied_newer_message_overtakes_a_dead_letter<S: Store>(database: &Database<S>) {
@@ -111,7 +111,7 @@ async fn overtaking_is_unknown_without_blocking_keys<S: Store>(database: &Databa
 
 async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, subscription("orders")).await;
-    let (scope, admin) = (Scope::of(&harness.subscription), database.store.failure_admin().unwrap());
+    let (scope, admin) = (Scope::of(&harness.subscription), database.store.failure_admin());
     enqueue(database, &scope, (0..3).map(|n| message("a", n))).await;
     let row = lease(database, &scope).await;
     retry(database, &scope, row).await;
@@ -122,7 +122,7 @@ async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(databas
     retry(database, &scope, row).await;
     let mut session = database.store.open().await.unwrap();
     session.begin().await.unwrap();
-    assert!(session.failures().unwrap().remove(&[row]).await.unwrap().is_empty());
+    assert!(session.failures().remove(&[row]).await.unwrap().is_empty());
     session.rollback().await.unwrap();
     drop(session);
 
@@ -137,7 +137,7 @@ async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(databas
 async fn moved_rows_keep_their_order_and_identity<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, subscription("orders")).await;
     let (old, new) = (Scope::of(&subscription("old")), Scope::of(&harness.subscription));
-    let admin = database.store.failure_admin().unwrap();
+    let admin = database.store.failure_admin();
     enqueue(database, &old, (0..205).map(|n| message("a", n))).await;
     let leased = lease(database, &old).await;
     retry(database, &old, leased).await;
@@ -150,7 +150,7 @@ async fn moved_rows_keep_their_order_and_identity<S: Store>(database: &Database<
     let second = admin.move_rows(&old, &new, *first.last().unwrap()).await.unwrap();
     assert_eq!((first.len(), second.len()), (200, 6));
     assert_eq!(admin.sources().await.unwrap(), [("billing".to_owned(), "orders".to_owned(), 207)]);
-    assert_eq!(database.store.failure_store().unwrap().pending(&old).await.unwrap().next_due, None);
+    assert_eq!(database.store.failure_store().pending(&old).await.unwrap().next_due, None);
 
     // The instance whose lease expired changes nothing, and a redelivery adds no row.
     retry(database, &old, leased).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{MessageId, Subscription};
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State};
 use aftercommit_inbox::failures::{Record, Scope};
-use aftercommit_inbox::retention::{Prune, Pruned, Report};
+use aftercommit_inbox::retention::{Prune, Pruned};
 use aftercommit_inbox::{InboxAdmin as _, Session};
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +18,6 @@ on_each_database!(
         concurrent_prunes_archive_each_record_once,
         prune_clears_stale_attempts_and_keeps_unfinished_leases,
         prune_keeps_a_crash_count_until_its_last_start_is_old,
-        one_instance_prunes_once_all_have_caught_up,
         every_state_is_listed_and_counted,
         prune_keeps_the_record_of_a_stored_message,
     ],
@@ -155,30 +154,6 @@ async fn prune_keeps_a_crash_count_until_its_last_start_is_old<S: Store>(db: &Da
     assert_eq!(run(db, &older_than_a_week(db).await).await.attempts, 4);
 }
 
-async fn one_instance_prunes_once_all_have_caught_up<S: Store>(db: &Database<S>) {
-    let behind = Report::new(billing(), 7 * DAY);
-    let mut idle = behind.clone();
-    idle.is_behind = false;
-    let prunes = async |report| db.store.report(report).await.unwrap().is_some();
-    assert!(!prunes(&behind).await && !prunes(&idle).await);
-    db.pass(idle.quiet).await;
-    assert!(!prunes(&behind).await && !prunes(&idle).await, "another instance has a backlog");
-    assert_eq!(db.store.stats(None).await.unwrap()[0].cutoff(DAY), None);
-
-    db.pass(idle.quiet).await;
-    assert!(prunes(&idle).await);
-    db.pass(idle.interval / 2).await;
-    assert!(!prunes(&idle).await, "another instance has pruned");
-    db.pass(idle.interval / 2).await;
-    assert!(prunes(&idle).await);
-
-    db.pass(8 * DAY).await;
-    assert!(!prunes(&behind).await && !prunes(&idle).await, "it has restarted after downtime");
-    let summary = db.store.stats(None).await.unwrap().remove(0);
-    assert_eq!(summary.retention, Some(7 * DAY));
-    assert!(summary.cutoff(DAY).unwrap() <= summary.now - 15 * DAY, "{summary:?}");
-}
-
 async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
     let mut session = db.store.open().await.unwrap();
     fill(db, "shipping", "done", 1).await;
@@ -223,7 +198,7 @@ async fn prune_keeps_the_record_of_a_stored_message<S: Store>(db: &Database<S>) 
     for (consumer, id) in [("billing", "2-old"), ("shipping", "3-old")] {
         let scope = Scope::of(&Subscription::new(consumer, "orders").unwrap());
         let record = Record::new(&scope, Arc::default(), MessageId::new(id).ok());
-        db.store.failure_store().unwrap().enqueue(&scope, &[record]).await.unwrap();
+        db.store.failure_store().enqueue(&scope, &[record]).await.unwrap();
     }
     fill(db, "billing", "old", 3).await;
     db.pass(8 * DAY).await;

@@ -22,7 +22,6 @@ on_each_database!(
     route_that_is_missing_at_startup_is_repaired_from_the_last_good_check,
     missed_events_are_not_pruned_until_republished,
     consumer_that_declares_its_deleted_queue_leaves_a_gap_for_the_relay,
-    missed_events_are_republished_without_the_table,
     revoked_claim_keeps_its_lease_but_marks_nothing,
     good_check_does_not_close_a_gap_that_it_has_not_seen,
     pending_events_are_discarded_only_on_request,
@@ -209,16 +208,11 @@ async fn consumer_that_declares_its_deleted_queue_leaves_a_gap_for_the_relay<S: 
     stop(relay).await;
 }
 
-async fn missed_events_are_republished_without_the_table<S: ProducerStore>(database: &Database<S>) {
-    database.store.execute("DROP TABLE {s}.outbox_routes").await;
-    missed_events_are_not_pruned_until_republished(database).await;
-}
-
 async fn revoked_claim_keeps_its_lease_but_marks_nothing<S: ProducerStore>(database: &Database<S>) {
     let (shop, outbox, token) = (Shop::open(database).await, database.store.new_outbox(), Token::new("a", 1));
     shop.write(0..2).await;
     assert_eq!(outbox.claim(&token, HOUR, &ClaimRequest::new(1, &Orders::default())).await.unwrap().len(), 1);
-    outbox.route_store().unwrap().revoke_claims(Duration::ZERO).await.unwrap();
+    outbox.revoke_claims(Duration::ZERO).await.unwrap();
     assert_eq!(outbox.complete(&token, &["0"]).await.unwrap(), 0);
     assert_eq!(claim(&outbox, 10).await, ["1"]);
     let earlier = S::shifted("locked_until", -7200);
@@ -229,10 +223,10 @@ async fn revoked_claim_keeps_its_lease_but_marks_nothing<S: ProducerStore>(datab
 }
 
 async fn good_check_does_not_close_a_gap_that_it_has_not_seen<S: ProducerStore>(database: &Database<S>) {
-    let (routes, route) = (database.store.new_outbox().route_store().unwrap(), subscription("required"));
+    let (routes, route) = (database.store.new_outbox(), subscription("required"));
     let start = routes.now().await.unwrap().replace_nanosecond(0).unwrap();
     let read =
-        async || routes.read(&route).await.unwrap().map(|it| (it.verified_at, it.is_missing, it.version));
+        async || routes.route(&route).await.unwrap().map(|it| (it.verified_at, it.is_missing, it.version));
     assert_eq!(read().await, None);
     routes.record_verified(&route, start + HOUR, None).await.unwrap();
     // This relay's last good check is older than the recorded one.

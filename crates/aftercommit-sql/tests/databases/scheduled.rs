@@ -9,7 +9,7 @@ use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Orders, OutboxAdmi
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use futures_util::future::join_all;
 
-use crate::database::{Database, HOUR, SqlStore as _};
+use crate::database::{Database, HOUR};
 use crate::harness::eventually;
 use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 
@@ -21,7 +21,6 @@ on_each_database!(
     overdue_events_are_published_once_and_in_order_by_several_relays,
     invalid_events_are_refused,
     event_whose_id_was_reused_fails_without_blocking_others,
-    relay_works_without_the_table_and_uses_it_once_migrated,
     postponed_event_that_was_never_claimed_has_no_age,
 );
 
@@ -184,28 +183,6 @@ async fn event_whose_id_was_reused_fails_without_blocking_others<S: ProducerStor
     assert_eq!((&retried[0].id, retried[0].message.body.as_deref()), (&entry.id, Some(&b"{}"[..])));
 }
 
-async fn relay_works_without_the_table_and_uses_it_once_migrated<S: ProducerStore>(database: &Database<S>) {
-    let (store, outbox) = (&database.store, database.store.new_outbox());
-    store.execute("DROP TABLE {s}.outbox_scheduled").await;
-    outbox.check().await.unwrap();
-    store.append(&[event("a")]).await;
-    assert_eq!(outbox.backlog().await.unwrap().pending, 1);
-    assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
-    outbox.check_scheduled().await.unwrap();
-    let error = outbox
-        .schedule(&mut *store.transaction().await, &[event("b")], SystemTime::UNIX_EPOCH)
-        .await
-        .unwrap_err();
-    assert!(error.fault() == Fault::Schema && error.to_string().contains("migrate()"), "{error}");
-
-    database.sandbox.migrate(store).await.unwrap();
-    let insert =
-        "INSERT INTO {s}.outbox_scheduled (event_id, destination, not_before) VALUES ('b', 'orders', {time})";
-    store.execute(&insert.replace("{time}", &S::time("2020-01-01"))).await;
-    eventually(async || publish_ids(&outbox, 10).await, vec!["b".to_owned()]).await;
-    outbox.check_scheduled().await.unwrap();
-}
-
 async fn postponed_event_that_was_never_claimed_has_no_age<S: ProducerStore>(database: &Database<S>) {
     database.store.append(&[event("a")]).await;
     let (later, earlier) = (S::shifted("next_attempt_at", 3600), S::shifted("occurred_at", -3600));
@@ -251,26 +228,6 @@ async fn locked_table_does_not_stop_other_events() {
         .unwrap();
     assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
     assert_eq!(outbox.backlog().await.unwrap().pending, 0);
-    assert_eq!(outbox.check_scheduled().await.unwrap_err().fault(), Fault::Conflict);
     tx.rollback().await.unwrap();
-    database.remove().await;
-}
-
-#[tokio::test]
-async fn table_without_privileges_is_reported() {
-    let database = Database::postgres().await;
-    let (store, schema) = (&database.store, database.store.schema().await.unwrap());
-    store
-        .execute("CREATE ROLE {s}; GRANT USAGE ON SCHEMA {s} TO {s}; GRANT ALL ON {s}.outbox_events TO {s}")
-        .await;
-    let server = store.pool().connect_options().as_ref().clone().options([("role", &schema)]);
-    let pool = sqlx::PgPool::connect_lazy_with(server);
-    let outbox = PgOutbox::with_options(pool, PgInboxOptions::default().schema(&schema).unwrap());
-    store.append(&[event("a")]).await;
-    assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
-    let error = outbox.check_scheduled().await.unwrap_err();
-    assert!(error.to_string().contains("outbox_scheduled"), "{error}");
-    outbox.pool().close().await;
-    store.execute("DROP OWNED BY {s}; DROP ROLE {s}").await;
     database.remove().await;
 }

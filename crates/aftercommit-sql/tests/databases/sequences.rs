@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use test_support::suites::AnyStore;
 
-use crate::database::{Database, HOUR, SqlStore, Store, billing};
+use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Recorder, eventually, message, stop};
 
 on_each_database!(
@@ -22,7 +22,6 @@ on_each_database!(
         gap_that_does_not_close_spends_attempts,
         aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated,
     ],
-    repeated_event_is_dead_lettered_without_the_table_of_sources,
 );
 
 fn event(aggregate: &str, number: u64) -> Message {
@@ -120,12 +119,6 @@ async fn gap_that_does_not_close_spends_attempts<S: Store>(database: &Database<S
 async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store>(database: &Database<S>) {
     expect_with_two_sources(database, |handler| handler, [1, 1, 1]).await;
     expect_with_two_sources(database, Sequenced::per_source, [2, 1, 0]).await;
-}
-
-/// It cannot be distinguished from a collision.
-async fn repeated_event_is_dead_lettered_without_the_table_of_sources<S: SqlStore>(database: &Database<S>) {
-    database.store.execute("DROP TABLE {s}.inbox_aggregates").await;
-    expect_with_two_sources(database, |handler| handler, [1, 0, 2]).await;
 }
 
 /// Sends an aggregate's first event twice from one source, and once from another.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Failure, Message, Subscription};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, Handler, InboxStore, Outcome, Running};
+use aftercommit_outbox::OutboxStore as _;
 use aftercommit_outbox::{Event, Relay};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
@@ -76,7 +77,7 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
         store.append(&[event("other", 0)]).await;
         let relayed = tokio::time::timeout(Duration::from_secs(30), source.recv(1)).await.unwrap();
         assert_eq!(relayed.unwrap().into_vec().len(), 1);
-        let control = database.store.consumer_control().unwrap();
+        let control = database.store.consumer_control();
         database.store.execute("DELETE FROM {s}.inbox_instances").await;
         eventually(async || control.instances(None).await.unwrap().len(), 10).await;
     }
@@ -99,7 +100,7 @@ async fn startup_checks_of_further_consumers_close_no_connection<S: ProducerStor
     store.check().await.unwrap();
     drop(try_join_all((0..10).map(|_| pool.acquire())).await.unwrap());
     store.check().await.unwrap();
-    store.failure_store().unwrap().check().await.unwrap();
+    store.new_outbox().check().await.unwrap();
     assert_eq!(pool.size(), 10);
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn enqueue<S: Store>(
     let scope = Scope::of(&harness.subscription);
     let record = |message: Message| Record::new(&scope, Arc::new(message.clone()), message.resolved_id());
     let records = Vec::from_iter(messages.into_iter().map(record));
-    harness.database.store.failure_store().unwrap().enqueue(&scope, &records).await.unwrap();
+    harness.database.store.failure_store().enqueue(&scope, &records).await.unwrap();
     scope
 }
 
@@ -95,8 +95,7 @@ async fn blocked_key_waits_across_a_restart_while_other_keys_run<S: Store>(datab
         harness.expect(48, &[]).await;
         assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..46), "{mode:?}");
         stop(second).await;
-        let pending =
-            database.store.failure_store().unwrap().pending(&Scope::of(&harness.subscription)).await;
+        let pending = database.store.failure_store().pending(&Scope::of(&harness.subscription)).await;
         assert_eq!(pending.unwrap().next_due, None, "no key row is left");
     }
 }
@@ -152,7 +151,7 @@ async fn dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(databas
         let running = harness.start(harness.consumer(Mode::Batch).await).await;
         if blocks {
             harness.expect(1, &[(Dead, 1), (Waiting, 1)]).await;
-            let (store, scope) = (database.store.failure_store().unwrap(), Scope::of(&harness.subscription));
+            let (store, scope) = (database.store.failure_store(), Scope::of(&harness.subscription));
             eventually(
                 async || store.pending(&scope).await.unwrap().next_due > Some(Duration::from_secs(60)),
                 true,
@@ -221,7 +220,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
         harness.send([odd.clone()]).await;
         harness.expect(0, &[(state, 1)]).await;
     }
-    let totals = database.store.failure_store().unwrap().totals(&other.subscription.consumer).await.unwrap();
+    let totals = database.store.failure_store().totals(&other.subscription.consumer).await.unwrap();
     assert_eq!(totals.rows, [(Dead, 1)]);
     stop(running).await;
 }
@@ -237,7 +236,7 @@ async fn failure_without_an_attempt_records_its_error<S: Store>(database: &Datab
     query.state = Retrying;
     let store = async |transition| {
         let mut session = database.store.open().await.unwrap();
-        session.failures().unwrap().store(&scope, &record, None, transition).await.unwrap();
+        session.failures().store(&scope, &record, None, transition).await.unwrap();
         drop(session);
         StoredFailures::new(&database.store)
             .unwrap()
@@ -311,7 +310,7 @@ async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Databa
 async fn leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
     let scope = enqueue(&harness, [message("a", 0), message("a", 1)]).await;
-    let (store, key) = (database.store.failure_store().unwrap(), scope.key_id(b"a"));
+    let (store, key) = (database.store.failure_store(), scope.key_id(b"a"));
     let lease = async |request: &LeaseRequest| store.lease(&scope, request).await.unwrap();
     let (mut first, second) = (request("first"), request("second"));
     first.limits.bytes = 1;
@@ -335,8 +334,7 @@ async fn leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(databas
 async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
     let scope = enqueue(&harness, [message("a", 0)]).await;
-    let row =
-        [database.store.failure_store().unwrap().lease(&scope, &request("owner")).await.unwrap().rows[0].id];
+    let row = [database.store.failure_store().lease(&scope, &request("owner")).await.unwrap().rows[0].id];
     let id = MessageId::new("a-0").unwrap();
     let begin = async || {
         let mut session = database.store.open().await.unwrap();
@@ -347,7 +345,7 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
     for earlier_removals in [0, 1, 8] {
         let mut ended = begin().await;
         for _ in 0..earlier_removals {
-            assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap(), row);
+            assert_eq!(ended.failures().remove(&row).await.unwrap(), row);
             ended.rollback().await.unwrap();
             ended.begin_and_claim(&billing(), &[&id]).await.unwrap();
         }
@@ -355,17 +353,17 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
             database.sandbox.act(ended.connection(), Act::Rollback).await.is_err(),
             S::REFUSES_ROLLBACK
         );
-        let removed = ended.failures().unwrap().remove(&row).await.map_err(|error| error.fault());
+        let removed = ended.failures().remove(&row).await.map_err(|error| error.fault());
         assert_eq!(removed, if S::REFUSES_ROLLBACK { Ok(row.to_vec()) } else { Err(Fault::Aborted) });
         ended.discard();
     }
 
     let mut crashed = begin().await;
-    assert_eq!(crashed.failures().unwrap().remove(&row).await.unwrap(), row);
+    assert_eq!(crashed.failures().remove(&row).await.unwrap(), row);
     crashed.discard();
 
     let mut session = begin().await;
-    assert_eq!(session.failures().unwrap().remove(&row).await.unwrap(), row);
+    assert_eq!(session.failures().remove(&row).await.unwrap(), row);
     session.prove_and_commit(&billing(), &[&id]).await.unwrap();
     harness.expect(1, &[]).await;
 }
@@ -373,21 +371,16 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
 async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(database: &Database<S>) {
     let at_broker = Subscription::new("billing", "orders").unwrap();
     let harness = Harness::new(database, at_broker.clone()).await;
-    database.store.execute("DROP TABLE {s}.inbox_failures; DROP TABLE {s}.inbox_failure_keys").await;
-    for (subscription, fix) in [
-        (orders(hourly()), "run migrate()"),
-        (at_broker.with_retry(hourly().blocking_dead_letters()), "failures_in_database"),
-    ] {
-        let started = harness
-            .consumer(Mode::Single)
-            .await
-            .start(Arc::new(harness.broker.connect()), subscription)
-            .await;
-        let error = aftercommit_core::chain(&started.unwrap_err());
-        assert!(error.contains(fix), "{error}");
-    }
-    // Other consumers do not need the tables.
-    stop(harness.start(harness.consumer(Mode::Lease).await).await).await;
+    let refusal = async |subscription| {
+        let consumer = harness.consumer(Mode::Single).await;
+        let started = consumer.start(Arc::new(harness.broker.connect()), subscription).await;
+        aftercommit_core::chain(&started.unwrap_err())
+    };
+    let error = refusal(at_broker.clone().with_retry(hourly().blocking_dead_letters())).await;
+    assert!(error.contains("failures_in_database"), "{error}");
+    database.store.execute("DROP TABLE {s}.inbox_failure_keys").await;
+    let error = refusal(at_broker).await;
+    assert!(error.contains("inbox_failure_keys"), "{error}");
 }
 
 #[tokio::test]
@@ -420,7 +413,7 @@ async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
     let harness = Harness::new(&database, orders(hourly())).await;
     let scope = enqueue(&harness, (0..10).map(|n| message("a", n))).await;
     database.store.execute("ANALYZE {s}.inbox_failures").await;
-    let leased = database.store.failure_store().unwrap().lease(&scope, &request("owner")).await.unwrap();
+    let leased = database.store.failure_store().lease(&scope, &request("owner")).await.unwrap();
     let mut session = database.store.open().await.unwrap();
     for row in leased.rows {
         let id = row.message_id.unwrap();
@@ -428,7 +421,7 @@ async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
         sqlx::query("SET LOCAL ROLE pg_monitor").execute(session.connection()).await.unwrap();
         let before: (String, String, i64) =
             sqlx::query_as(STATE).fetch_one(session.connection()).await.unwrap();
-        assert_eq!(session.failures().unwrap().remove(&[row.id]).await.unwrap(), [row.id]);
+        assert_eq!(session.failures().remove(&[row.id]).await.unwrap(), [row.id]);
         assert_eq!(before, sqlx::query_as(STATE).fetch_one(session.connection()).await.unwrap());
         session.prove_and_commit(&billing(), &[&id]).await.unwrap();
     }
@@ -442,7 +435,7 @@ async fn key_that_becomes_due_before_a_backlog_is_leased<S: SqlStore>(database: 
     for is_serial in [false, true] {
         let harness = Harness::new(database, orders(hourly())).await;
         let scope = enqueue(&harness, (0..99).map(|n| message(&format!("k{n}"), 0))).await;
-        let (table, mut request) = (database.store.failure_store().unwrap(), request("first"));
+        let (table, mut request) = (database.store.failure_store(), request("first"));
         request.limits.is_serial = is_serial;
         let late = table.lease(&scope, &request).await.unwrap().keys[0].id;
         let due = format!(
@@ -461,7 +454,7 @@ async fn key_that_becomes_due_before_a_backlog_is_leased<S: SqlStore>(database: 
 
 async fn lease_is_filled_when_keys_have_fewer_rows_than_those_before<S: SqlStore>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
-    let table = database.store.failure_store().unwrap();
+    let table = database.store.failure_store();
     for (keys, rows) in [(1, 10), (10, 1)] {
         let of_key = |key| (0..rows).map(move |n| message(&format!("k{keys}.{key}"), n));
         let scope = enqueue(&harness, (0..keys).flat_map(of_key)).await;

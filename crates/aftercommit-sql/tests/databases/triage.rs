@@ -85,7 +85,7 @@ async fn store<S: Store>(
     let rows = Vec::from_iter(dead_letters.map(|(message, dead_letter)| {
         (Record::new(&scope, Arc::new(message), dead_letter.message_id.clone()), dead_letter)
     }));
-    database.store.failure_admin().unwrap().import(&scope, &rows).await.unwrap();
+    database.store.failure_admin().import(&scope, &rows).await.unwrap();
 }
 
 async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Database<S>) {
@@ -208,7 +208,7 @@ async fn bulk_run_skips_messages_dead_lettered_after_its_start<S: Store>(databas
     harness.send([message("a", 0)]).await;
     let running = harness.start(harness.consumer(Mode::Single).await).await;
     harness.expect(0, &[(Dead, 1)]).await;
-    let (admin, all) = (database.store.failure_admin().unwrap(), Query::default());
+    let (admin, all) = (database.store.failure_admin(), Query::default());
     let slow_run = admin.matches(&all).await.unwrap().span.unwrap();
     assert_eq!(run(database, &all, Bulk::replay()).await.replayed, 1);
     harness.expect(0, &[(Dead, 1)]).await;
@@ -274,7 +274,7 @@ async fn bulk_run_obeys_its_limit_rate_and_stop_request<S: Store>(database: &Dat
     let stats = failures(database).stats(&all).await.unwrap();
     assert_eq!((stats.total, stats.backlogs[0].waiting), (5, 4));
     assert_eq!(run(database, &all.state(Waiting), Bulk::discard()).await.discarded, 4);
-    let pending = database.store.failure_store().unwrap().pending(&Scope::of(&orders())).await.unwrap();
+    let pending = database.store.failure_store().pending(&Scope::of(&orders())).await.unwrap();
     assert_eq!(pending.next_due, None, "no key row is left");
 }
 

@@ -148,7 +148,7 @@ pub(super) fn enclosing(tokens: &[&str], at: usize) -> Option<usize> {
 }
 
 /// Where one of its tokens is in `sql`.
-pub(super) fn span(sql: &str, token: &str) -> Range<usize> {
+fn span(sql: &str, token: &str) -> Range<usize> {
     let start = token.as_ptr().addr() - sql.as_ptr().addr();
     start..start + token.len()
 }

@@ -1,43 +1,48 @@
-//! Repairs the upsert that earlier releases of `init` wrote.
+//! Refuses an upsert whose guard against another row has no effect.
 //!
-//! It ends in `id = IF(id = :id, id, NULL)`, which is meant to fail if another unique key has matched a different row. But an
-//! AUTO_INCREMENT column takes NULL as 0, so that row was overwritten.
+//! `id = IF(id = :id, id, NULL)` is meant to fail if another unique key has matched a different row. But an AUTO_INCREMENT column
+//! takes NULL as 0, so that row would be overwritten.
 
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
-use super::placeholders::{enclosing, span};
+use super::placeholders::enclosing;
 use crate::mysql::meaning::is;
 use crate::statement::other_row_error;
 use crate::syntax::{Syntax, unquoted};
 
-const IS_REQUIRED: &str = "SELECT count(*) > 0 FROM information_schema.columns \
-    WHERE table_schema = coalesce(?, database()) AND table_name = ? AND column_name = ? AND is_nullable = 'NO'";
+const IS_AUTO_INCREMENT: &str = "SELECT count(*) > 0 FROM information_schema.columns \
+    WHERE table_schema = coalesce(?, database()) AND table_name = ? AND column_name = ? AND extra LIKE '%auto_increment%'";
 
-/// Returns the statement with a check that fails. In a column that allows NULL, the assignment means what it says.
-pub(super) async fn repaired(
+pub(super) async fn check(
     db: &mut MySqlConnection,
     sql: &str,
-    (schema, table): (Option<&str>, &str),
-) -> Result<Option<String>, sqlx::Error> {
-    let Some((key, condition_end)) = null_check(sql) else { return Ok(None) };
-    let is_required = sqlx::query_scalar(IS_REQUIRED).bind(schema).bind(table).bind(unquoted(key));
-    let is_required: bool = is_required.fetch_one(db).await?;
-    let (start, end) = sql.split_at(condition_end);
-    Ok(is_required.then(|| format!("{start} OR {}{end}", other_row_error(key))))
+    schema: Option<&str>,
+    table: &str,
+) -> Result<(), sqlx::Error> {
+    let Some(key) = guarded_column(sql) else { return Ok(()) };
+    let query = sqlx::query_scalar(IS_AUTO_INCREMENT).bind(schema).bind(table).bind(unquoted(key));
+    if !query.fetch_one(db).await? {
+        return Ok(());
+    }
+    Err(sqlx::Error::InvalidArgument(format!(
+        "AUTO_INCREMENT stores NULL in {key} as 0, so a row that only another unique key matches would be overwritten; end the \
+         condition of that IF with: OR {}",
+        other_row_error(key)
+    )))
 }
 
-/// The column of such a check, and the offset at which its condition ends.
-fn null_check(sql: &str) -> Option<(&str, usize)> {
+/// The column that an upsert sets to NULL in order to fail, unless its condition fails by itself.
+fn guarded_column(sql: &str) -> Option<&str> {
     let tokens = Syntax::MySql.tokens(sql);
     let update = tokens.iter().position(|token| token.eq_ignore_ascii_case("DUPLICATE"))?;
-    let end = |at: usize| {
-        let [comma @ ",", key, ",", null, ")", ..] = tokens[at..] else { return None };
+    let column_at = |at: usize| {
+        let [",", key, ",", null, ")", ..] = tokens[at..] else { return None };
         let open = enclosing(&tokens, at)?;
         let [.., column, "=", function] = tokens[..open] else { return None };
-        let is_check = column == key && is(function, &["IF"]) && is(null, &["NULL"]);
-        (is_check && !sql.contains(&other_row_error(key))).then(|| (key, span(sql, comma).start))
+        let is_guard = column == key && is(function, &["IF"]) && is(null, &["NULL"]);
+        (is_guard && !sql.contains(&other_row_error(key))).then_some(key)
     };
-    (update..tokens.len()).rev().find_map(end)
+    (update..tokens.len()).rev().find_map(column_at)
 }
 
 #[cfg(test)]
@@ -45,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_assignment_of_null_is_a_check() {
+    fn only_an_assignment_of_null_is_a_guard() {
         for (update, expected) in [
             ("a = ?, `k` = IF(`k` = f(?) AND j = ?, `k`, NULL)", Some("`k`")),
             ("k = IF(a, coalesce(IF(b, k, NULL), 0), 1)", None),
@@ -53,7 +58,7 @@ mod tests {
             (&format!("k = IF(k = ? OR {}, k, NULL)", other_row_error("k")), None),
         ] {
             let sql = format!("INSERT INTO t VALUES (1) ON DUPLICATE KEY UPDATE {update}");
-            assert_eq!(null_check(&sql).map(|(key, _)| key), expected, "{update}");
+            assert_eq!(guarded_column(&sql), expected, "{update}");
         }
     }
 }

@@ -18,6 +18,9 @@ pub enum ServiceError {
     /// The tables could not be created or upgraded.
     #[error("failed to migrate the database")]
     Migrate(#[source] StoreError),
+    /// The database failed its [startup check](aftercommit_inbox::InboxStore::check).
+    #[error("the database cannot be used")]
+    Check(#[source] StoreError),
     /// The broker's URL is invalid, or the broker refused the connection.
     #[error("failed to connect to the broker")]
     Connect(#[from] ConnectError),
@@ -69,7 +72,7 @@ impl ServiceError {
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::Config(_) | Self::Listen(..) | Self::Server(_) => false,
-            Self::Migrate(error) => error.is_retryable(),
+            Self::Migrate(error) | Self::Check(error) => error.is_retryable(),
             Self::Connect(error) | Self::ConnectPrevious(error) => error.is_retryable(),
             Self::Start(_, error) | Self::Consumer(error) | Self::Deployment(error) => error.is_retryable(),
             Self::Relay(error) => error.is_retryable(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
 use aftercommit_inbox::deployment::Queues;
-use aftercommit_inbox::{Consumer, InboxStore, RetentionStore, Running};
+use aftercommit_inbox::{Consumer, InboxStore, Running};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::Retry;
@@ -65,7 +65,7 @@ impl Program {
 
     /// Creates the service. It takes each subscription as it is, and its shutdown waits for the whole future
     /// of [`run_with`](Service::run_with).
-    pub fn service<S: InboxStore + RetentionStore + Clone>(&self, store: S, broker_url: &str) -> Service<S> {
+    pub fn service<S: InboxStore + Clone>(&self, store: S, broker_url: &str) -> Service<S> {
         let mut service = Service::on(store, BrokerSource::Url(aftercommit_core::Secret::new(broker_url)))
             .failures_in_database(false)
             .shutdown_on(std::future::pending())

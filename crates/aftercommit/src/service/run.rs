@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::future::pending;
 
 use aftercommit_core::{BoxError, BoxFuture, Signal, chain, inert};
-use aftercommit_inbox::{InboxStore, RetentionStore};
+use aftercommit_inbox::InboxStore;
 use tokio_util::sync::CancellationToken;
 
 use super::start::Started;
 use super::{Parts, Service, ServiceError, probe};
 
-impl<S: InboxStore + RetentionStore> Service<S> {
+impl<S: InboxStore + Clone> Service<S> {
     /// Runs until SIGTERM or SIGINT, and then shuts down gracefully: first the consumers, then the relay.
     ///
     /// # Errors
@@ -33,8 +33,8 @@ impl<S: InboxStore + RetentionStore> Service<S> {
     ///
     #[cfg_attr(feature = "endpoints", doc = "```no_run")]
     #[cfg_attr(not(feature = "endpoints"), doc = "```ignore")]
-    /// # use aftercommit::inbox::{InboxStore, RetentionStore};
-    /// # async fn example<S: InboxStore + RetentionStore + Clone>(service: aftercommit::Service<S>, api: axum::Router)
+    /// # use aftercommit::inbox::InboxStore;
+    /// # async fn example<S: InboxStore + Clone>(service: aftercommit::Service<S>, api: axum::Router)
     /// # -> Result<(), Box<dyn std::error::Error>> {
     /// let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
     /// let server = axum::serve(listener, api.merge(service.endpoints()?));
@@ -104,7 +104,7 @@ impl<S: InboxStore + RetentionStore> Service<S> {
     }
 }
 
-impl<S: InboxStore + RetentionStore> Parts<S> {
+impl<S: InboxStore + Clone> Parts<S> {
     /// Returns the results of the startup, the consumers and the relay. The relay stops last, because the others append events.
     async fn run(&self, served: &CancellationToken) -> [Result<(), ServiceError>; 3] {
         let stop = &self.handle.stop;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, FailureStorage, Subscription};
 use aftercommit_inbox::deployment::{BrokerMove, Queues, announce, declare};
-use aftercommit_inbox::{Consumer, InboxStore, Retention, RetentionStore, Running};
+use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
 use aftercommit_outbox::RelayError;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 
@@ -31,7 +31,7 @@ struct Prepared<'a, S: InboxStore> {
     subscriptions: Vec<Subscription>,
 }
 
-impl<S: InboxStore + RetentionStore> Parts<S> {
+impl<S: InboxStore + Clone> Parts<S> {
     /// Checks and completes the settings that need no server.
     pub(super) fn resolve(&mut self) -> Result<(), ServiceError> {
         if self.consumers.is_empty() && self.relay.is_none() {
@@ -83,6 +83,8 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
     pub(super) async fn start(&self, started: &mut Started) -> Result<(), Halt> {
         let brokers = self.unless_stopped(self.connect()).await?;
         started.broker = Some(Arc::clone(&brokers.current));
+        // Before any table is used, so that the error names every missing privilege.
+        self.unless_stopped(self.retry(|| self.store.check().map_err(ServiceError::Check))).await?;
         if let Some(change) = self.unless_stopped(self.declare(&brokers)).await? {
             self.leave_previous_broker(&change, started).await?;
         }

@@ -249,18 +249,12 @@ async fn binding_beside_the_whole_topic_warns_that_it_filters_nothing() {
 }
 
 #[tokio::test]
-async fn consumer_without_the_table_runs_with_a_warning_unless_it_starts_at_new_messages() {
+async fn missing_table_is_refused() {
     let it = fixture().await;
     it.store.migrate().await.unwrap();
     sqlx::query("DROP TABLE inbox_deployments").execute(it.store.pool()).await.unwrap();
-    while_running(service(&it, orders("unrecorded")).migrate(false), async {
-        it.append("a1").await;
-        it.wait_for_rows(APPLIED, &["unrecorded a1"]).await;
-    })
-    .await;
-    assert_eq!(logs::count(&["WARN", "failed to record the deployment", "inbox_deployments"]), 1);
-    let error = refusal(service(&it, orders("skipping").start_at_new_messages()).migrate(false)).await;
-    assert!(error.contains("inbox_deployments"), "{error}");
+    let error = refusal(service(&it, orders("unrecorded"))).await;
+    assert!(error.contains("inbox_deployments is missing"), "{error}");
 }
 
 #[tokio::test]

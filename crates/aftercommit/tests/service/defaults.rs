@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::{BrokerError, ConsumerName, Finding, Source, chain};
-use aftercommit::inbox::InboxStore as _;
+use aftercommit::inbox::RetentionStore as _;
 use aftercommit::memory::MemoryBroker;
 use aftercommit::{
     Broker, Consumer, Destination, Message, Outgoing, Publisher, Retention, RetryPolicy, Service,
@@ -125,9 +125,9 @@ async fn inbox_records_outlast_every_source_of_their_consumer() {
                 ("both", vec![None, None]),
                 ("own", vec![Some(2 * DAY)]),
             ] {
-                let (progress, name) = (it.store.progress_store().unwrap(), ConsumerName::new(name).unwrap());
+                let name = ConsumerName::new(name).unwrap();
                 let recorded = async || {
-                    Vec::from_iter(progress.sources(&name).await.unwrap().iter().map(|it| it.retention))
+                    Vec::from_iter(it.store.progress(&name).await.unwrap().iter().map(|it| it.retention))
                 };
                 eventually(recorded, expected).await;
             }
@@ -145,10 +145,10 @@ async fn inbox_records_outlast_the_relays_published_events() {
             .consumer(Subscription::topic("billing", "3").unwrap(), handler())
             .relay_with(|relay| relay.keep_published(published));
         while_running(service.shutdown_on(std::future::pending()), async {
-            let progress = it.store.progress_store().unwrap();
             let name = ConsumerName::new("billing").unwrap();
-            let recorded =
-                async || Vec::from_iter(progress.sources(&name).await.unwrap().iter().map(|it| it.retention));
+            let recorded = async || {
+                Vec::from_iter(it.store.progress(&name).await.unwrap().iter().map(|it| it.retention))
+            };
             eventually(recorded, vec![expected]).await;
         })
         .await;

@@ -76,7 +76,7 @@ async fn failed_start_and_shutdown_are_errors() -> Checked {
     on_sqlite(async |store| {
         let service = || Service::new(store.clone(), "unused").consumer(orders("billing"), Bill::default());
         let error = TestService::start(service().migrate(false)).await.unwrap_err();
-        assert!(matches!(error, TestError::Service(ServiceError::Start(..))), "{error:?}");
+        assert!(matches!(error, TestError::Service(ServiceError::Check(_))), "{error:?}");
         let service = service();
         let (handle, test) = (service.handle(), TestService::start(service).await?);
         handle.shut_down();

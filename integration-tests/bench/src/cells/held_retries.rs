@@ -100,7 +100,7 @@ async fn drain(
     keys: u32,
 ) -> Result<f64> {
     let store = app::store_for(&fixture.target, schema, &fixture.name, LANES).await?;
-    let table = store.failure_store().ok_or_else(|| Error::new("the store has no failure table"))?;
+    let table = store.failure_store();
     let subscription = subscription(fixture, options)?;
     let scope = Scope::of(&subscription);
     let mut records = Vec::from_iter(numbers.clone().map(|number| {

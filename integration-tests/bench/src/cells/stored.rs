@@ -96,7 +96,7 @@ async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
 }
 
 async fn fill_waiting(store: &PgInbox, scope: &Scope) -> Result<()> {
-    let table = store.failure_store().ok_or_else(|| Error::new("the store has no failure table"))?;
+    let table = store.failure_store();
     for key in 0..BLOCKED_KEYS {
         let record = |number| {
             let id = payload::id(u32::MAX - key * WAITING_PER_KEY - number);

@@ -13,6 +13,7 @@ use aftercommit_inbox::letters::{Letter, Objection};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use super::moving::{self, NewSource};
 use super::{changes, keys, successors, table};
 use crate::engine::Engine;
 use crate::rows::{FailureRow, message_keys};
@@ -50,6 +51,25 @@ fn matching<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
             })
     });
     rows.collect()
+}
+
+/// The matches in every state, in the order of their ids.
+fn matching_in_any_state<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
+    let mut rows: Vec<&FailureRow> =
+        State::ALL.iter().flat_map(|state| matching(db, &query.clone().state(*state))).collect();
+    rows.sort_by_key(|row| row.id);
+    rows
+}
+
+fn sources(db: &Engine) -> Vec<(String, String, u64)> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for (_, row) in db.failures.iter() {
+        *counts.entry((&row.consumer, &row.source)).or_default() += 1;
+    }
+    counts
+        .into_iter()
+        .map(|((consumer, source), count)| (consumer.to_string(), source.clone(), count))
+        .collect()
 }
 
 fn detail(row: &FailureRow) -> Detail {
@@ -103,14 +123,6 @@ fn backlogs(db: &Engine, query: &Query) -> Vec<Backlog> {
 
 #[async_trait]
 impl FailureAdmin for Tables {
-    async fn is_readable(&self) -> Result<bool, StoreError> {
-        self.0.check_tables().await.map(|()| true)
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_tables().await
-    }
-
     async fn search(
         &self,
         query: &Query,
@@ -206,6 +218,10 @@ impl FailureAdmin for Tables {
         self.0.change_durably("importing dead letters", move |db| changes::import(db, &scope, &letters)).await
     }
 
+    async fn check_import(&self) -> Result<(), StoreError> {
+        self.0.check_tables().await
+    }
+
     async fn overtaken(&self, query: &Query, limit: usize) -> Result<BTreeMap<i64, Objection>, StoreError> {
         let find = |db: &Engine| {
             let rows = matching(db, query).into_iter().take(limit);
@@ -219,5 +235,32 @@ impl FailureAdmin for Tables {
         let delete =
             move |db: &mut Engine| keys.iter().try_for_each(|key| changes::delete_ended_lease(db, key));
         self.0.change_durably("deleting the leases of discarded messages", delete).await
+    }
+
+    async fn entries_in_any_state(&self, query: &Query, _: usize) -> Result<Vec<FailureEntry>, StoreError> {
+        Ok(self.details_in_any_state(query).await?.into_iter().map(|detail| detail.entry).collect())
+    }
+
+    async fn details_in_any_state(&self, query: &Query) -> Result<Vec<Detail>, StoreError> {
+        self.0.read(READING, |db| matching_in_any_state(db, query).into_iter().map(detail).collect()).await
+    }
+
+    async fn sources(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
+        self.0.read(READING, sources).await
+    }
+
+    async fn dead_letter(&self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+        let rows = rows.to_vec();
+        self.0
+            .change_durably("dead-lettering stored messages", move |db| changes::dead_letter(db, &rows))
+            .await
+    }
+
+    async fn move_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
+        moving::next_batch(&self.0, from, to, after, NewSource::MayHaveDelivered).await
+    }
+
+    async fn hand_over_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
+        moving::next_batch(&self.0, from, to, after, NewSource::Unread).await
     }
 }

@@ -1,19 +1,18 @@
-//! [`AutoReplayStore`].
+//! The stored messages that run again by themselves.
 
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
+    KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
 };
-use async_trait::async_trait;
 
 use super::{changed_keys, changes, envelope, keys, leasing, successors, table, triggers};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::FailureRow;
-use crate::store::Tables;
+use crate::store::ModelStore;
 
 const SEARCHING: &str = "looking for stored messages that can run again";
 const KEEPING: &str = "leaving dead letters to an operator";
@@ -93,76 +92,79 @@ fn keep_untracked(db: &mut Engine, id: i64) -> Executed {
     successors::record(db, id, None)
 }
 
-#[async_trait]
-impl AutoReplayStore for Tables {
-    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
-        let find = |db: &Engine| {
-            let waiting = rows(db, scope).filter(|row| row.is_waiting()).take(limit);
-            waiting.map(|row| Unfinished::new(row.id, row.state, failed_ago(db, row))).collect()
-        };
-        self.0.read(SEARCHING, find).await
-    }
+pub(super) async fn unfinished(
+    store: &ModelStore,
+    scope: &Scope,
+    limit: usize,
+) -> Result<Vec<Unfinished>, StoreError> {
+    let find = |db: &Engine| {
+        let waiting = rows(db, scope).filter(|row| row.is_waiting()).take(limit);
+        waiting.map(|row| Unfinished::new(row.id, row.state, failed_ago(db, row))).collect()
+    };
+    store.read(SEARCHING, find).await
+}
 
-    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
-        let find = |db: &Engine| {
-            let mut triggers = Vec::new();
-            for trigger in rows(db, scope).filter_map(|row| row.trigger.clone()) {
-                triggers.extend((!triggers.contains(&trigger)).then_some(trigger));
-            }
-            triggers
-        };
-        self.0.read(SEARCHING, find).await
-    }
-
-    async fn pending(
-        &self,
-        scope: &Scope,
-        triggers: &[Trigger],
-        from: i64,
-        limit: usize,
-    ) -> Result<Vec<PendingReplay>, StoreError> {
-        let is_selected = |row: &&FailureRow| {
-            row.id >= from && row.trigger.as_ref().is_some_and(|it| triggers.contains(it))
-        };
-        let find = |db: &Engine| {
-            rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, scope, row)).collect()
-        };
-        self.0.read(SEARCHING, find).await
-    }
-
-    async fn replay(
-        &self,
-        scope: &Scope,
-        rows: &[PendingReplay],
-        request: &LeaseRequest,
-    ) -> Result<Leased, StoreError> {
-        const CALL: &str = "running stored messages again";
-        let mut session = self.0.session().await?;
-        let ids = Vec::from_iter(rows.iter().map(|row| row.id));
-        let locked = session.write(CALL, move |db| changes::lock_keys(db, &ids)).await?;
-        let rows = rows.to_vec();
-        let due = session.write(CALL, move |db| make_due(db, &rows, &locked)).await?;
-        leasing::lease_rows(&mut session, scope, request, &due).await
-    }
-
-    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
-        let rows = rows.to_vec();
-        let remove = move |db: &mut Engine| {
-            let is_dead = |row: &FailureRow| !row.is_waiting();
-            rows.iter()
-                .try_for_each(|id| db.failures.update_if(id, is_dead, |row| row.trigger = None).map(drop))
-        };
-        self.0.change_durably(KEEPING, remove).await
-    }
-
-    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
-        let changed = changed_keys::untracked(&mut self.0.session().await?, scope, rows).await?;
-        if !changed.is_empty() {
-            let rows = changed.clone();
-            self.0
-                .change_durably(KEEPING, move |db| rows.iter().try_for_each(|id| keep_untracked(db, *id)))
-                .await?;
+pub(super) async fn triggers(store: &ModelStore, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+    let find = |db: &Engine| {
+        let mut triggers = Vec::new();
+        for trigger in rows(db, scope).filter_map(|row| row.trigger.clone()) {
+            triggers.extend((!triggers.contains(&trigger)).then_some(trigger));
         }
-        Ok(changed)
+        triggers
+    };
+    store.read(SEARCHING, find).await
+}
+
+pub(super) async fn pending_replays(
+    store: &ModelStore,
+    scope: &Scope,
+    triggers: &[Trigger],
+    from: i64,
+    limit: usize,
+) -> Result<Vec<PendingReplay>, StoreError> {
+    let is_selected =
+        |row: &&FailureRow| row.id >= from && row.trigger.as_ref().is_some_and(|it| triggers.contains(it));
+    let find = |db: &Engine| {
+        rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, scope, row)).collect()
+    };
+    store.read(SEARCHING, find).await
+}
+
+pub(super) async fn replay(
+    store: &ModelStore,
+    scope: &Scope,
+    rows: &[PendingReplay],
+    request: &LeaseRequest,
+) -> Result<Leased, StoreError> {
+    const CALL: &str = "running stored messages again";
+    let mut session = store.session().await?;
+    let ids = Vec::from_iter(rows.iter().map(|row| row.id));
+    let locked = session.write(CALL, move |db| changes::lock_keys(db, &ids)).await?;
+    let rows = rows.to_vec();
+    let due = session.write(CALL, move |db| make_due(db, &rows, &locked)).await?;
+    leasing::lease_rows(&mut session, scope, request, &due).await
+}
+
+pub(super) async fn remove_triggers(store: &ModelStore, rows: &[i64]) -> Result<(), StoreError> {
+    let rows = rows.to_vec();
+    let remove = move |db: &mut Engine| {
+        let is_dead = |row: &FailureRow| !row.is_waiting();
+        rows.iter().try_for_each(|id| db.failures.update_if(id, is_dead, |row| row.trigger = None).map(drop))
+    };
+    store.change_durably(KEEPING, remove).await
+}
+
+pub(super) async fn keep_changed_keys(
+    store: &ModelStore,
+    scope: &Scope,
+    rows: &[PendingReplay],
+) -> Result<Vec<i64>, StoreError> {
+    let changed = changed_keys::untracked(&mut store.session().await?, scope, rows).await?;
+    if !changed.is_empty() {
+        let rows = changed.clone();
+        store
+            .change_durably(KEEPING, move |db| rows.iter().try_for_each(|id| keep_untracked(db, *id)))
+            .await?;
     }
+    Ok(changed)
 }

@@ -1,4 +1,4 @@
-//! Replays, discards and imports rows.
+//! Replays, discards, dead-letters and imports rows.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use aftercommit_inbox::failures::admin::{HistoryItem, Span};
 use aftercommit_inbox::failures::{KeyId, Record, Scope, State};
 use aftercommit_inbox::letters::Letter;
 
-use super::table;
+use super::{successors, table};
+use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{FailureRow, KeyRow, MessageKey};
@@ -46,6 +47,31 @@ pub(super) async fn apply(
     };
     let changed = session.write(CALL, change).await?;
     session.commit_durably(CALL).await.map(|()| changed)
+}
+
+pub(super) fn dead_letter(db: &mut Engine, ids: &[i64]) -> Executed<Vec<i64>> {
+    let is_retrying = |row: &FailureRow| row.state == State::Retrying;
+    let selected: Vec<i64> =
+        ids.iter().copied().filter(|id| db.failures.get(id).is_some_and(is_retrying)).collect();
+    let keys = lock_keys(db, &selected)?;
+    let mut changed = Vec::new();
+    for id in selected {
+        let Some(row) = db.failures.lock_if(&id, is_retrying)? else { continue };
+        let last_failed_at = Some(row.listed_at());
+        let mut row =
+            FailureRow { state: State::Dead, due_at: db.now(), last_failed_at, trigger: None, ..row };
+        row.history.push(HistoryItem::action("dead-lettered"));
+        if let Some(key) = row.message_key() {
+            counters::reset(db, &key)?;
+        }
+        table::put(db, row)?;
+        changed.push(id);
+    }
+    delete_empty_keys(db, &keys)?;
+    for key in keys {
+        successors::record_waiting(db, key)?;
+    }
+    Ok(changed)
 }
 
 /// Creates or locks the rows' keys, and makes them due.

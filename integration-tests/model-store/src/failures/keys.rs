@@ -43,7 +43,7 @@ pub(super) fn closed_gap(db: &Engine, key: &KeyRow) -> Option<i64> {
     (key.next_sequence? - 1 <= last).then_some(last)
 }
 
-pub(super) fn overdue(db: &Engine, selects: impl Fn(&KeyRow) -> bool) -> Duration {
+pub(crate) fn overdue(db: &Engine, selects: impl Fn(&KeyRow) -> bool) -> Duration {
     let earliest = db.keys.iter().filter(|(_, key)| selects(key)).map(|(_, key)| key.due_at).min();
     earliest.and_then(|due_at| (db.now() - due_at).try_into().ok()).unwrap_or_default()
 }

@@ -42,7 +42,11 @@ fn row_to_store(
     row: Option<i64>,
 ) -> Executed<Option<FailureRow>> {
     if let Some(id) = row {
-        return db.failures.lock_if(&id, FailureRow::is_waiting);
+        // An operator may have moved the row since its lease expired.
+        return Ok(db
+            .failures
+            .lock_if(&id, FailureRow::is_waiting)?
+            .filter(|row| row.source == scope.source));
     }
     match db.failures_by_fingerprint.get(&record.fingerprint) {
         Some(id) => db.failures.lock(id),

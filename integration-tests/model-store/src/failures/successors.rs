@@ -48,7 +48,7 @@ fn is_complete(row: &FailureRow) -> bool {
     let is_provisional = row.trigger == Some(Trigger::Traffic);
     let is_tracked = |(index, item): (usize, &HistoryItem)| match item.action.as_deref() {
         Some(FOLLOWED) => index > 0 && item.successor.is_some(),
-        Some(action) => index > 0 && action == "replayed",
+        Some(action) => index > 0 && matches!(action, "replayed" | "dead-lettered"),
         None => row.tracked.contains(&index) || is_provisional && item.provisional,
     };
     !row.history.is_empty() && row.history.iter().enumerate().all(is_tracked)

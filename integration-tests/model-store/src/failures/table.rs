@@ -75,7 +75,7 @@ pub(super) fn put(db: &mut Engine, row: FailureRow) -> Executed {
     db.failures.put(&id, row)
 }
 
-pub(super) fn delete_if(db: &mut Engine, id: i64, condition: fn(&FailureRow) -> bool) -> Executed<bool> {
+pub(crate) fn delete_if(db: &mut Engine, id: i64, condition: fn(&FailureRow) -> bool) -> Executed<bool> {
     let Some(row) = db.failures.delete_if(&id, condition)? else { return Ok(false) };
     db.failures_by_fingerprint.delete(&row.fingerprint)?;
     db.failures_by_key.delete(&(row.key_id, id)).map(|()| true)

@@ -33,7 +33,7 @@ async fn open_breaker_is_reported_while_another_instance_has_the_failing_message
     let running = consumer.circuit_breaker().start(broker, subscription).await.unwrap();
     sleep(SECOND * 31).await;
 
-    let failures = store.failure_store().unwrap();
+    let failures = store.failure_store();
     let mut request = LeaseRequest::default();
     request.owner = "other".to_owned();
     request.duration = SECOND * 10;
@@ -76,7 +76,7 @@ async fn success_is_shared_with_the_time_of_its_own_transaction(database: &Datab
     let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).max_batch(10);
     let _running = consumer.circuit_breaker().start(broker, subscription.clone()).await.unwrap();
     sleep(SECOND * 55).await;
-    let control = store.consumer_control().unwrap();
+    let control = store.consumer_control();
     let age = control.last_success(&subscription.consumer, &subscription.source).await.unwrap().unwrap();
     assert!(age < SECOND * 10, "{age:?}");
 }

@@ -143,8 +143,7 @@ async fn claim_ahead_that_times_out_keeps_the_commit(database: &Database, store:
 }
 
 async fn locked_key_is_skipped_until_its_client_is_killed(database: &Database, store: &ModelStore) {
-    let ((scope, record), failures, request) =
-        (stored_message(), store.failure_store().unwrap(), lease_request());
+    let ((scope, record), failures, request) = (stored_message(), store.failure_store(), lease_request());
     failures.enqueue(&scope, &[record]).await.unwrap();
     database.set_interceptor(|statement| Reply { latency: SECOND * statement.commits.into(), loss: None });
     let mut frozen = failures.lease(&scope, &request);
@@ -205,13 +204,13 @@ async fn observer_receives_committed_changes_in_order(database: &Database, store
     }
     let failures = session.record_failure(&billing(), &id("1"), "503").await.unwrap();
     let dead = Transition::failed(Attempt::new(FailureClass::Poison, "503", failures), None);
-    session.failures().unwrap().store(&scope, &record, None, &dead).await.unwrap();
+    session.failures().store(&scope, &record, None, &dead).await.unwrap();
     assert_eq!(database.stored_messages()[0].state, State::Dead);
     StoredFailures::new(store).unwrap().run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await.unwrap();
-    let row = store.failure_store().unwrap().lease(&scope, &lease_request()).await.unwrap().rows[0].id;
+    let row = store.failure_store().lease(&scope, &lease_request()).await.unwrap().rows[0].id;
     let mut session = claim(store, &["1"]).await.unwrap();
     session.connection().write("applied").await.unwrap();
-    session.failures().unwrap().remove(&[row]).await.unwrap();
+    session.failures().remove(&[row]).await.unwrap();
     session.prove_and_commit(&billing(), &[&id("1")]).await.unwrap();
     store.prune_records(&Prune::new(billing(), now_utc() + HOUR), &mut None).await.unwrap();
 

@@ -104,11 +104,11 @@ async fn without_record(_: Application, _: String) -> Result<(), Failure> {
 }
 
 async fn pause_reason(store: &ModelStore) -> Option<String> {
-    store.consumer_control().unwrap().pauses(None).await.unwrap().pop().map(|pause| pause.reason)
+    store.consumer_control().pauses(None).await.unwrap().pop().map(|pause| pause.reason)
 }
 
 async fn resume(store: &ModelStore) {
-    assert!(store.consumer_control().unwrap().resume(&subscription().consumer).await.unwrap());
+    assert!(store.consumer_control().resume(&subscription().consumer).await.unwrap());
 }
 
 async fn lag(broker: &Arc<dyn Broker>) -> u64 {

@@ -54,8 +54,7 @@ pub(super) async fn inject(world: Arc<World>, scheduled: Scheduled) -> Result<()
             servers.database.set_available(true);
         }
         (Fault::Pause, _) => {
-            let control =
-                servers.connect_database(None).consumer_control().ok_or("the model store cannot pause")?;
+            let control = servers.connect_database(None).consumer_control();
             let consumer = settings.subscription()?.consumer;
             until_success(|| control.pause(&consumer, "maintenance")).await;
             sleep(duration).await;

@@ -91,9 +91,8 @@ impl Servers {
     }
 
     pub(super) async fn has_loss(&self) -> Result<bool, BoxError> {
-        let control =
-            self.connect_database(None).consumer_control().ok_or("the model store has no control")?;
-        let reports = control.facts().ok_or("the model store has no facts")?.reports().await?;
+        let control = self.connect_database(None).consumer_control();
+        let reports = control.reports().await?;
         Ok(!reports.losses.map_err(|unreadable| unreadable.reason)?.is_empty())
     }
 

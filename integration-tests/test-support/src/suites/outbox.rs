@@ -1,16 +1,18 @@
 //! An outbox of any type, and its fixture.
 
 use std::any::Any;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
-use aftercommit_core::{BoxError, StoreError};
-use aftercommit_outbox::routes::RouteStore;
+use aftercommit_core::{BoxError, StoreError, Subscription};
+use aftercommit_outbox::routes::RouteRecord;
 use aftercommit_outbox::{
     Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxAdmin, OutboxStore, Token, Unsent,
 };
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 type Result<T, E = StoreError> = std::result::Result<T, E>;
 
@@ -73,7 +75,6 @@ erase! {
     OutboxStore for Adapter { type Connection = AnyWriter; }
     and AnyOutbox to |this| this.store, { type Connection = AnyWriter; }
     fn product() -> &'static str;
-    fn route_store() -> Option<Arc<dyn RouteStore>>;
     fn wake_relays() -> ();
     async fn forward_wake_ups(relay: aftercommit_outbox::WakeHandle) -> ();
     async fn check() -> Result<()>;
@@ -87,7 +88,13 @@ erase! {
     async fn put_back(token: &Token, events: &[Unsent]) -> Result<usize>;
     async fn prune(age: Duration, limit: usize) -> Result<usize>;
     async fn backlog() -> Result<Backlog>;
-    async fn check_scheduled() -> Result<()>;
+    async fn now() -> Result<OffsetDateTime>;
+    async fn route(route: &Subscription) -> Result<Option<RouteRecord>>;
+    async fn record_missing(route: &Subscription, since: Option<OffsetDateTime>) -> Result<()>;
+    async fn record_verified(route: &Subscription, time: OffsetDateTime, version: Option<i64>) -> Result<()>;
+    async fn revoke_claims(grace: Duration) -> Result<()>;
+    async fn republish(published: RangeInclusive<OffsetDateTime>, limit: usize) -> Result<usize>;
+    async fn prune_before(time: OffsetDateTime, age: Duration, limit: usize) -> Result<usize>;
     async fn record_heartbeat(heartbeat: &aftercommit_core::facts::RelayHeartbeat) -> Result<()>;
     async fn running_relays() -> Result<Vec<aftercommit_core::facts::RelayHeartbeat>>;
     async fn last_relay() -> Result<Option<aftercommit_core::facts::RelayHeartbeat>>;

@@ -37,7 +37,7 @@ macro_rules! session {
             fn connection(&mut self) -> &mut dyn Any;
             fn before_handler(&mut self, id: &MessageId);
             fn had_conflict(&self) -> bool;
-            fn failures(&mut self) -> Option<&mut dyn FailureSession>;
+            fn failures(&mut self) -> &mut dyn FailureSession;
             fn expires_at(&self) -> Option<Instant>;
             fn discard(self: Box<Self>);
             $(async fn $name(&mut self, $($arg: $type),*) -> Result<$output, StoreError>;)*
@@ -49,7 +49,7 @@ macro_rules! session {
             fn connection(&mut self) -> &mut dyn Any { self.0.connection() }
             fn before_handler(&mut self, id: &MessageId) { self.0.before_handler(id) }
             fn had_conflict(&self) -> bool { self.0.had_conflict() }
-            fn failures(&mut self) -> Option<&mut dyn FailureSession> { self.0.failures() }
+            fn failures(&mut self) -> &mut dyn FailureSession { self.0.failures() }
             fn expires_at(&self) -> Option<Instant> { self.0.expires_at() }
             fn discard(self: Box<Self>) { self.0.discard() }
             $(async fn $name(&mut self, $($arg: $type),*) -> Result<$output, StoreError> {
@@ -57,7 +57,6 @@ macro_rules! session {
             })*
         }
 
-        #[warn(clippy::missing_trait_methods, reason = "a default method would replace the one under test")]
         #[async_trait]
         impl Session for AnySession {
             type Connection = Self;
@@ -69,7 +68,7 @@ macro_rules! session {
             }
             fn before_handler(&mut self, id: &MessageId) { self.0.before_handler(id) }
             fn had_conflict(&self) -> bool { self.0.had_conflict() }
-            fn failures(&mut self) -> Option<&mut dyn FailureSession> { self.0.failures() }
+            fn failures(&mut self) -> &mut dyn FailureSession { self.0.failures() }
             fn expires_at(&self) -> Option<Instant> { self.0.expires_at() }
             fn discard(self) { self.0.discard() }
             $(async fn $name(&mut self, $($arg: $type),*) -> Result<$output, StoreError> {

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Finding};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Summary};
-use aftercommit_inbox::audit::AuditLog;
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, Summary};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::retention::{ProgressStore, Prune, Report};
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::store::SharedState;
 use aftercommit_inbox::{
     Advance, Fault, InboxAdmin, InboxStore, LeaseStore, RetentionStore, SequenceStore, StoreError,
@@ -82,10 +81,9 @@ erase! {
     fn shared_state() -> SharedState;
     fn wake_relays() -> ();
     fn classify(error: &(dyn Error + 'static)) -> Option<Fault>;
-    fn failure_store() -> Option<Arc<dyn FailureStore>>;
-    fn failure_admin() -> Option<Arc<dyn FailureAdmin>>;
-    fn consumer_control() -> Option<Arc<dyn ConsumerControl>>;
-    fn progress_store() -> Option<Arc<dyn ProgressStore>>;
+    fn failure_store() -> Arc<dyn FailureStore>;
+    fn failure_admin() -> Arc<dyn FailureAdmin>;
+    fn consumer_control() -> Arc<dyn ConsumerControl>;
     async fn apply_migrations() -> Result<()>;
     async fn check() -> Result<()>;
     async fn is_empty_for(consumer: &ConsumerName) -> Result<bool>;
@@ -94,7 +92,6 @@ erase! {
 
 erase! {
     LeaseStore for Adapter {} and AnyStore to |this| this.features(), {}
-    async fn check_leases() -> Result<()>;
     async fn acquire_leases(session: &mut AnySession => typed_session, keys: &[&LeaseKey], duration: Duration)
         -> Result<Vec<Acquisition>>;
     async fn acquire_lease(session: &mut AnySession => typed_session, key: &LeaseKey, duration: Duration)
@@ -105,6 +102,11 @@ erase! {
     async fn complete_lease(db: &mut AnySession => typed_connection, key: &LeaseKey)
         -> Result<Result<(), NotHeld>>;
     async fn complete_leases(db: &mut AnySession => typed_connection, keys: &[&LeaseKey]) -> Result<bool>;
+    async fn verify_records(session: &mut AnySession => typed_session, keys: &[&LeaseKey]) -> Result<Vec<bool>>;
+    async fn sync_records(session: &mut AnySession => typed_session) -> Result<()>;
+    async fn replace_token(
+        session: &mut AnySession => typed_session, key: &LeaseKey, token: &str, duration: Duration
+    ) -> Result<()>;
 }
 
 erase! {
@@ -124,16 +126,17 @@ erase! {
 }
 
 erase! {
-    RetentionStore for Adapter {} and AnyStore to |this| this.features(), {}
-    async fn check_retention() -> Result<()>;
-    async fn report(report: &Report) -> Result<Option<OffsetDateTime>>;
+    RetentionStore for Adapter {} and AnyStore to |this| this.basic, {}
+    async fn record_progress(report: &ProgressReport) -> Result<Recorded>;
+    async fn progress(consumer: &ConsumerName) -> Result<Vec<SourceProgress>>;
+    async fn forget_progress(consumer: &ConsumerName, broker: &str, source: &str) -> Result<()>;
     async fn prune_records(prune: &Prune, cursor: &mut Option<String>) -> Result<u64>;
     async fn prune_attempts(prune: &Prune) -> Result<u64>;
 }
 
 erase! {
     InboxAdmin for Adapter {} and AnyStore to |this| this.features(), {}
-    fn audit_log() -> Option<Arc<dyn AuditLog>>;
+    async fn check_role(role: Role) -> Result<()>;
     async fn list(filter: &InboxFilter, limit: usize) -> Result<Vec<InboxEntry>>;
     async fn stats(consumer: Option<&str>) -> Result<Vec<Summary>>;
     async fn retention_states(consumer: Option<&str>) -> Result<Vec<Summary>>;

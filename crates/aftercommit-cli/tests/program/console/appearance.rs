@@ -79,7 +79,7 @@ fn empty_pages_are_accessible() {
         "DROP TABLE inbox_failures; DROP TABLE outbox_events",
     );
     for page in ["overview", "failures"] {
-        console.shows(page, "aftercommit migrate");
+        console.shows(page, "inbox_failures");
         inspector.inspect(&console, &format!("unreadable-{page}"), page);
     }
 }
@@ -159,7 +159,7 @@ fn with_bodies(home: &Home, bodies: &[Vec<u8>]) -> (Console, Vec<String>) {
                 dead_letter,
             )
         }));
-        store.failure_admin().unwrap().import(&scope, &dead_letters).await.unwrap();
+        store.failure_admin().import(&scope, &dead_letters).await.unwrap();
         store.pool().close().await;
     });
     let console = Console::start(home, &["console", DATABASE[0], DATABASE[1]]);

@@ -141,23 +141,17 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
     for page in ["overview", "failures", "search?id=m", "audit"] {
         let html =
             console.shows(page, if page == "overview" { "inbox is incomplete" } else { "Cannot read" });
-        assert!(
-            html.contains("aftercommit migrate")
-                && !html.contains("Nothing in this database")
-                && !html.contains("No dead"),
-            "{html}"
-        );
+        assert!(!html.contains("Nothing in this database") && !html.contains("No dead"), "{html}");
     }
-    console.shows("search?id=m", "Handled and recorded");
     assert!(console.post("pause?consumer=c", "").text().contains("The change failed"));
+    let refused = job.home.run(&["consumer", "pause", "--config", "c.toml"]).expect(3);
+    assert!(refused.err.contains("inbox_audit"), "{}", refused.all());
     assert_eq!(job.rows("SELECT reason FROM inbox_pauses"), [""; 0], "changed without a record");
-    let paused = job.home.run(&["consumer", "pause", "--config", "c.toml"]).expect(0);
-    assert!(paused.err.contains("not recording this change in the audit log"), "{}", paused.all());
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn documented_privileges_suffice_and_pass_the_doctor() {
+fn reader_sees_every_page_and_operator_makes_every_change() {
     let database = crate::database::Database::new();
     let (job, role) = (ledger(Some(database.url()), "database"), database.name());
     publish(&job, Some("new"), &["a1", "a2"]);
@@ -170,7 +164,8 @@ fn documented_privileges_suffice_and_pass_the_doctor() {
          INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('s', 'orders', '2100-01-01')"
     ));
     let url = format!("{}?options=-c%20role%3D{role}", database.url());
-    let console = Console::start(&job.home, &["console", "--config", "c.toml", "--database", &url]);
+    let console =
+        Console::start(&job.home, &["console", "--config", "c.toml", "--database", &url, "--read-only"]);
     for (page, text) in [
         ("overview", "2 dead letters"),
         ("search?id=a1", "dead letter"),
@@ -179,10 +174,11 @@ fn documented_privileges_suffice_and_pass_the_doctor() {
     ] {
         assert!(!console.shows(page, text).contains("Cannot read"), "{page}");
     }
-    job.rows(&format!(
-        "GRANT INSERT, UPDATE ON inbox_audit, inbox_discards TO {role}; GRANT INSERT, UPDATE, DELETE ON inbox_pauses, inbox_failure_keys TO {role}; \
-         GRANT UPDATE, DELETE ON inbox_failures, outbox_events, outbox_scheduled TO {role}; GRANT DELETE ON inbox_attempts, inbox_leases TO {role}"
-    ));
+    console.service.stop();
+    let writable = ["console", "--config", "c.toml", "--database", &url];
+    let refused = job.home.run(&writable).expect(3).err;
+    job.rows(refused[refused.find("GRANT").unwrap()..].lines().next().unwrap());
+    let console = Console::start(&job.home, &writable);
     for page in [
         "failure-action?action=replay&id=a1",
         "failure-action?action=discard",

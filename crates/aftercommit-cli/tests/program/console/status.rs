@@ -41,7 +41,7 @@ fn run(job: &Job, command: &str) -> Output {
 
 fn all_agree(database: Option<String>) {
     let job = ledger(database, "database");
-    assert_prints(&run(&job, "status").expect(3), &["inbox_losses does not exist", "aftercommit migrate"]);
+    assert_prints(&run(&job, "status").expect(3), &["inbox_schema_versions", "aftercommit migrate"]);
     let (mut consumer, console) = (job.start(&["--listen", "127.0.0.1:0"]), Console::of(&job));
     let relay =
         Service::start(&job.home, &["relay", "--database", &job.database, "--broker", "sqlqueue:queue.db"]);

@@ -209,6 +209,8 @@ fn doctor_and_dlq_read_the_config() {
     consumer.until("the next event", |_| job.rows("SELECT 'x' FROM t").len() == 1);
     consumer.stop();
 
-    job.rows("DROP TABLE t; DROP TABLE inbox_mirror");
-    assert_prints(&run(&["doctor"]).expect(1), &["cannot mirror t", "inbox_mirror"]);
+    job.rows("DROP TABLE t");
+    assert_prints(&run(&["doctor"]).expect(1), &["cannot mirror t"]);
+    job.rows("DROP TABLE inbox_mirror");
+    assert_prints(&run(&["doctor"]).expect(1), &["inbox_mirror is missing"]);
 }

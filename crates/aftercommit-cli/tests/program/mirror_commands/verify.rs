@@ -10,7 +10,7 @@ use super::mirror;
 use crate::database::Database;
 use crate::job::Job;
 use crate::run::assert_prints;
-use crate::service::{Service, query, until};
+use crate::service::{Service, query};
 
 /// Each difference as text, such as `different 3 price`.
 fn differences(job: &Job, original: &str) -> Vec<String> {
@@ -312,8 +312,9 @@ fn lagging_mirror(original: &Database, copy: &Database) -> (Job, Service) {
     (job, consumer)
 }
 
+/// Without the mirror's progress, lag would count as a difference.
 #[test]
-fn lag_is_no_difference_after_a_failed_lookup_of_the_progress() {
+fn lag_is_no_difference_after_the_grant_that_lets_it_read_the_progress() {
     let original = Database::new();
     let copy = Database::new();
     let (job, _consumer) = lagging_mirror(&original, &copy);
@@ -322,32 +323,18 @@ fn lag_is_no_difference_after_a_failed_lookup_of_the_progress() {
         "CREATE ROLE {role} LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}; REVOKE ALL ON inbox_mirror FROM {role}"
     ));
     let as_role = copy.url().replace("//aftercommit@", &format!("//{role}@"));
-    let until_locked = |is_granted: bool| {
-        let locks = format!(
-            "SELECT 'x' FROM pg_locks JOIN pg_database d ON d.oid = database \
-             WHERE datname = current_database() AND relation = 'orders'::regclass AND granted = {is_granted}"
-        );
-        until("a lock on the original", || !query(&original.url(), &locks).is_empty());
-    };
-    // The scan follows the first lookup, and waits for this lock.
-    let hold = "BEGIN; LOCK orders; SET statement_timeout = '3min'; \
-        DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM resumed) LOOP PERFORM pg_sleep(0.02); END LOOP; END $$; COMMIT";
-    query(&original.url(), "CREATE TABLE resumed ()");
-    let output = std::thread::scope(|scope| {
-        scope.spawn(|| query(&original.url(), hold));
-        until_locked(true);
-        scope.spawn(|| {
-            until_locked(false);
-            job.rows(&format!("GRANT ALL ON inbox_mirror TO {role}"));
-            query(&original.url(), "INSERT INTO resumed DEFAULT VALUES");
-        });
+    let verify = || {
         mirror(
             &job,
             "verify",
             &original.url(),
             &["--database", &as_role, "--table", "orders", "--wait", "4s"],
         )
-    });
+    };
+    let grant = format!("GRANT SELECT ON public.inbox_mirror TO {role}");
+    assert_prints(&verify().expect(3), &[&grant]);
+    job.rows(&grant);
+    let output = verify();
     job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
     assert_prints(&output.expect(0), &["t equals public.orders"]);
 }

@@ -104,8 +104,8 @@ fn meanings(url: &str) {
     }
 }
 
-/// As the previous release's `init` wrote it.
-const RELEASED_UPSERT: &str = r#"
+/// Its guard has no effect on an AUTO_INCREMENT column.
+const NULL_GUARD: &str = r#"
 [on."*"]
 sql = '''
 INSERT INTO `users` (`id`, `email`, `name`)
@@ -121,7 +121,7 @@ fn upsert(url: &str) {
     let schema = "CREATE TABLE users (id bigint AUTO_INCREMENT PRIMARY KEY, email varchar(9) NOT NULL UNIQUE, name varchar(9))";
     let user =
         |id: u32, email: &str, name: &str| json!({ "id": id, "email": email, "name": name }).to_string();
-    for is_released in [true, false] {
+    for is_corrected in [true, false] {
         let job = Job::new(Some(url.to_owned()), schema, "");
         let mut users = vec![user(7, "a", "first"), user(7, "a", "renamed"), user(8, "a", "other")];
         let mut causes = vec!["a unique key matches the other row 7"];
@@ -131,11 +131,17 @@ fn upsert(url: &str) {
             .run(&["init", "--sample", "sample.json", "--table", "users", "--database", url])
             .expect(0)
             .out;
-        let route = if is_released { RELEASED_UPSERT } else { &written[written.find("\n[on.").unwrap()..] };
-        if !is_released {
+        let route = if is_corrected {
+            job.configure(&format!("id = '/name'\n{SETTLING}{NULL_GUARD}"));
+            let refused = job.home.run(&["consume", "--config", "c.toml"]);
+            assert_ne!(refused.code, 0);
+            let (_, addition) = refused.err.split_once("that IF with:").expect(&refused.err);
+            NULL_GUARD.replace("`id` = :id,", &format!("`id` = :id{},", addition.lines().next().unwrap()))
+        } else {
             users.push(user(0, "b", "zero"));
             causes.push("AUTO_INCREMENT would replace 0");
-        }
+            written[written.find("\n[on.").unwrap()..].to_owned()
+        };
         job.configure(&format!("id = '/name'\n{SETTLING}{route}"));
         consume(&job, users);
         assert_eq!(job.rows("SELECT concat_ws(' ', id, email, name) FROM users"), ["7 a renamed"]);

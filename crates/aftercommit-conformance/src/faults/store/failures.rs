@@ -5,7 +5,8 @@ use std::sync::Arc;
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::StoreError;
 use aftercommit_inbox::failures::{
-    AutoReplayStore, Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, Totals,
+    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
+    Unfinished,
 };
 use async_trait::async_trait;
 
@@ -20,11 +21,6 @@ pub(super) struct FaultyFailures {
 
 #[async_trait]
 impl FailureStore for FaultyFailures {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.outage.check()?;
-        self.inner.check().await
-    }
-
     async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError> {
         self.outage.check()?;
         self.script.across(Seam::StoreWaiting, self.inner.enqueue(scope, records), unknown).await
@@ -55,7 +51,44 @@ impl FailureStore for FaultyFailures {
         self.inner.blockage(scope).await
     }
 
-    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
-        self.inner.auto_replays()
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
+        self.outage.check()?;
+        self.inner.unfinished(scope, limit).await
+    }
+
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+        self.outage.check()?;
+        self.inner.triggers(scope).await
+    }
+
+    async fn pending_replays(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingReplay>, StoreError> {
+        self.outage.check()?;
+        self.inner.pending_replays(scope, triggers, from, limit).await
+    }
+
+    async fn replay(
+        &self,
+        scope: &Scope,
+        rows: &[PendingReplay],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError> {
+        self.outage.check()?;
+        self.inner.replay(scope, rows, request).await
+    }
+
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.remove_triggers(rows).await
+    }
+
+    async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError> {
+        self.outage.check()?;
+        self.inner.keep_changed_keys(scope, rows).await
     }
 }

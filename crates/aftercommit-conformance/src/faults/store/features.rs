@@ -2,21 +2,16 @@
 
 use std::time::Duration;
 
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::{LeaseStore, RetentionStore, StoreError};
 use async_trait::async_trait;
-use time::OffsetDateTime;
 
 use super::FaultyStore;
 
 #[async_trait]
 impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
-    async fn check_leases(&self) -> Result<(), StoreError> {
-        self.outage.check()?;
-        self.inner.check_leases().await
-    }
-
     async fn acquire_leases(
         &self,
         session: &mut Self::Session,
@@ -53,18 +48,53 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
     async fn complete_leases(&self, db: &mut S::Connection, keys: &[&LeaseKey]) -> Result<bool, StoreError> {
         self.inner.complete_leases(db, keys).await
     }
+
+    async fn verify_records(
+        &self,
+        session: &mut Self::Session,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.outage.check()?;
+        self.inner.verify_records(&mut session.inner, keys).await
+    }
+
+    async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.sync_records(&mut session.inner).await
+    }
+
+    async fn replace_token(
+        &self,
+        session: &mut Self::Session,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.replace_token(&mut session.inner, key, token, duration).await
+    }
 }
 
 #[async_trait]
 impl<S: RetentionStore> RetentionStore for FaultyStore<S> {
-    async fn check_retention(&self) -> Result<(), StoreError> {
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
         self.outage.check()?;
-        self.inner.check_retention().await
+        self.inner.record_progress(report).await
     }
 
-    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
         self.outage.check()?;
-        self.inner.report(report).await
+        self.inner.progress(consumer).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.forget_progress(consumer, broker, source).await
     }
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {

@@ -215,9 +215,8 @@ impl<T: Session> Session for FaultySession<T> {
         self.inner.record_dead_letter(consumer, id).await
     }
 
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        self.inner.failures()?;
-        Some(self)
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self
     }
 
     fn expires_at(&self) -> Option<std::time::Instant> {
@@ -234,9 +233,7 @@ fn available<'a>(
     outage: &Outage,
 ) -> Result<&'a mut dyn FailureSession, StoreError> {
     outage.check()?;
-    session
-        .failures()
-        .ok_or_else(|| StoreError::new(Fault::Schema, "the wrapped session has no failure table"))
+    Ok(session.failures())
 }
 
 #[async_trait]

@@ -60,8 +60,7 @@ async fn repeated_pauses_keep_key_order<S: FullStore>(ctx: TestContext<S>) -> Te
 }
 
 async fn operator_pause_survives_a_restart<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let control =
-        ctx.database.store().await?.consumer_control().ok_or("the store has no consumer_control")?;
+    let control = ctx.database.store().await?.consumer_control();
     let (probe, name) = (ctx.probe(|_| Step::Apply), &ctx.subscription.consumer);
     let until_listed = async |state| {
         let is_listed =

@@ -84,20 +84,18 @@ async fn stopped_source_prevents_pruning_until_it_is_forgotten<S: FullStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let (store, name) = (ctx.database.store().await?, &ctx.subscription.consumer);
-    let progress = store.progress_store().ok_or("the store has no progress_store")?;
-    progress.record(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
+    store.record_progress(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
     let consumer = ctx.start(ctx.leased(succeed).await?.0.set(|consumer| consumer.retention(AGE))).await?;
     ctx.send(message("old")).await?;
     ctx.until_effects(1).await?;
     // Alone, this source would have pruned a second earlier.
     let due = summary(&store).await?.now + Duration::from_secs(3);
-    let is_due = || async {
-        Ok(progress.sources(name).await?.iter().any(|source| source.consumed_through > Some(due)))
-    };
+    let is_due =
+        || async { Ok(store.progress(name).await?.iter().any(|source| source.consumed_through > Some(due))) };
     ctx.poll("the running source to pass the retention", is_due).await?;
     let is_blocked = || consumer.metrics.count(metric::RETENTION_BLOCKED, "") == 1_f64.to_bits();
     ensure!(summary(&store).await?.done == 1 && is_blocked(), "{:?}", summary(&store).await?);
-    progress.forget(name, "any", "stopped").await?;
+    store.forget_progress(name, "any", "stopped").await?;
     ctx.poll("the prune", || async { Ok(summary(&store).await?.done == 0) }).await?;
     ctx.stop(consumer).await
 }

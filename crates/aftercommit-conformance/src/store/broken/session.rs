@@ -1,8 +1,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::store::Counters;
+use aftercommit_inbox::failures::FailureSession;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -265,6 +267,112 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         }
         let (consumer, id) = (self.consumer(consumer), self.id(id));
         self.inner().forget_attempts(&consumer, &id).await
+    }
+
+    // The combined calls consist of the single ones, so that they have the same defects.
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.begin().await?;
+        self.claim(consumer, ids).await
+    }
+
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.prove(consumer, ids).await?;
+        self.commit().await
+    }
+
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        _: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        self.prove_and_commit(consumer, ids).await.map(|()| false)
+    }
+
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let claimed = self.begin_and_claim(consumer, ids).await?;
+        self.rollback().await?;
+        Ok(claimed.into_iter().map(|is_new| !is_new).collect())
+    }
+
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let mut recorded = Vec::new();
+        for id in ids {
+            let has_start = self.counters(consumer, id).await?.starts > 0;
+            recorded.push(!has_start && self.record_start(consumer, id).await? > 0);
+        }
+        Ok(recorded)
+    }
+
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        for id in ids {
+            self.forget_starts(consumer, id).await?;
+        }
+        Ok(())
+    }
+
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        for id in ids {
+            self.forget_attempts(consumer, id).await?;
+        }
+        Ok(())
+    }
+
+    async fn record_dead_letter(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<(), StoreError> {
+        self.forget_attempts(consumer, id).await
+    }
+
+    fn before_handler(&mut self, id: &MessageId) {
+        let id = self.id(id);
+        self.inner().before_handler(&id);
+    }
+
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        let checked = self.inner().between_handlers().await;
+        match self.defect {
+            Store(Broken::ProvesAlways) | Defect::ProofAlwaysHolds => Ok(()),
+            _ => checked,
+        }
+    }
+
+    fn had_conflict(&self) -> bool {
+        self.inner.as_ref().is_some_and(Session::had_conflict)
+    }
+
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self.inner().failures()
+    }
+
+    fn expires_at(&self) -> Option<Instant> {
+        self.inner.as_ref()?.expires_at()
     }
 
     fn discard(mut self) {

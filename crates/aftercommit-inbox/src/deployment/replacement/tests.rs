@@ -22,8 +22,9 @@ fn queue(name: &str, topics: &[&str]) -> Deployment {
 /// Returns each pair as `queue>source`, or the error.
 fn pairs(records: &[Deployment], subscriptions: &[Subscription], previous: Option<&str>) -> String {
     let previous = previous.map(|name| identity("pgqueue", name));
-    let pair =
-        |(index, queue): (usize, &Deployment)| format!("{}>{} ", queue.source, subscriptions[index].source);
+    let pair = |Replacement { queue, successor }: Replacement<'_>| {
+        format!("{}>{} ", queue.source, subscriptions[successor].source)
+    };
     match replaced_queues(records, subscriptions, &identity("kafka", "new"), previous.as_ref()) {
         Ok(replaced) => replaced.into_iter().map(pair).collect(),
         Err(error) => error.to_string(),

@@ -47,7 +47,7 @@ impl StoredFailures {
         stop: &CancellationToken,
         progress: impl Fn(&Imported),
     ) -> Result<Imported, LettersError> {
-        self.store.check().await?;
+        self.store.check_import().await?;
         let Some(mut taking) = stop.run_until_cancelled(letters.take(filter)).await.transpose()? else {
             return Ok(Imported::default());
         };

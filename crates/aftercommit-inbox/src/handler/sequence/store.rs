@@ -3,7 +3,7 @@
 use aftercommit_core::ConsumerName;
 use async_trait::async_trait;
 
-use crate::store::{InboxStore, Session as _, StoreError};
+use crate::store::{InboxStore, StoreError};
 
 /// A database that stores, per consumer and aggregate, the sequence number of the last applied event.
 ///
@@ -30,7 +30,7 @@ pub trait SequenceStore: InboxStore {
         anywhere: bool,
     ) -> Result<Advance, StoreError>;
 
-    /// Like [`advance`](Self::advance), and records that `source` has advanced the aggregate. The default records nothing.
+    /// Like [`advance`](Self::advance), and records that `source` has advanced the aggregate.
     ///
     /// # Errors
     /// As [`advance`](Self::advance).
@@ -45,15 +45,12 @@ pub trait SequenceStore: InboxStore {
         aggregate: &str,
         sequence: i64,
         anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        let _ = source;
-        self.advance(db, consumer, aggregate, sequence, anywhere).await
-    }
+    ) -> Result<Advance, StoreError>;
 
     /// Returns the sources that are [recorded](Self::advance_from) for an aggregate, in the open transaction.
     ///
     /// # Errors
-    /// As [`advance`](Self::advance), and [`Fault::Schema`](crate::Fault::Schema) if the role cannot read them.
+    /// As [`advance`](Self::advance).
     ///
     /// # Cancel safety
     /// As [`advance`](Self::advance).
@@ -62,13 +59,9 @@ pub trait SequenceStore: InboxStore {
         db: &mut Self::Connection,
         consumer: &ConsumerName,
         aggregate: &str,
-    ) -> Result<Vec<String>, StoreError> {
-        let _ = (db, consumer, aggregate);
-        Ok(Vec::new())
-    }
+    ) -> Result<Vec<String>, StoreError>;
 
-    /// Returns the last applied number of each aggregate, or 0, on its own connection. The default finds them with advances that
-    /// it rolls back.
+    /// Returns the last applied number of each aggregate, or 0, on its own connection.
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.
@@ -79,21 +72,7 @@ pub trait SequenceStore: InboxStore {
         &self,
         consumer: &ConsumerName,
         aggregates: &[String],
-    ) -> Result<Vec<i64>, StoreError> {
-        let mut session = self.open().await?;
-        let mut numbers = Vec::new();
-        for aggregate in aggregates {
-            session.begin().await?;
-            numbers.push(
-                match self.advance(session.connection(), consumer, aggregate, i64::MAX, false).await? {
-                    Advance::Next => i64::MAX - 1,
-                    Advance::After(last) => last,
-                },
-            );
-            session.rollback().await?;
-        }
-        Ok(numbers)
-    }
+    ) -> Result<Vec<i64>, StoreError>;
 
     /// Marks an aggregate's events up to `sequence` as applied, so that the consumer continues after a permanent gap.
     /// Never moves backwards; returns `false` if the consumer has already reached that number.

@@ -119,7 +119,7 @@ impl Source {
         }
     }
 
-    /// Samples, and then follows the contract of `ProgressStore::record`.
+    /// Samples, and then follows the contract of `RetentionStore::record_progress`.
     fn report(&mut self, instance: &mut Instance, clock: u64) {
         let Instance { id, watermark, counts, unsettled, buffered, recorded, .. } = instance;
         if let Some((at, delivered)) = *recorded {

@@ -1,20 +1,20 @@
 //! What the checks of one route have found, and the repair of a gap.
 //!
 //! A *gap* begins with the last good check before one that finds the route missing. It ends when a later good check has made every
-//! event pending that was published or in flight since. The store's record shares this between relays and across restarts. Without
-//! its table, this process's copy is used alone.
+//! event pending that was published or in flight since. The store's record shares this between relays and across restarts.
 //!
 //! Every destination is republished, because a broker can route from one exchange to another.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError, Subscription, chain};
+use aftercommit_core::{StoreError, Subscription, chain};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
-use crate::routes::{RouteRecord, RouteStore};
+use crate::routes::RouteRecord;
+use crate::store::erased::AnyOutbox;
 
 /// Events made pending per statement; small, to keep locks short.
 const BATCH: usize = 1000;
@@ -23,13 +23,12 @@ const BATCH: usize = 1000;
 const GRACE: Duration = Duration::from_secs(2);
 
 pub(super) struct History {
-    store: Arc<dyn RouteStore>,
+    store: Arc<dyn AnyOutbox>,
     route: Subscription,
     metrics: Metrics,
     /// When the last good check began, or else when this relay first checked.
     verified_at: Option<OffsetDateTime>,
     gap: Gap,
-    has_warned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,8 +47,8 @@ pub(super) struct Snapshot {
 }
 
 impl History {
-    pub(super) const fn new(store: Arc<dyn RouteStore>, route: Subscription, metrics: Metrics) -> Self {
-        Self { store, route, metrics, verified_at: None, gap: Gap::None, has_warned: false }
+    pub(super) const fn new(store: Arc<dyn AnyOutbox>, route: Subscription, metrics: Metrics) -> Self {
+        Self { store, route, metrics, verified_at: None, gap: Gap::None }
     }
 
     pub(super) const fn verified_at(&self) -> Option<OffsetDateTime> {
@@ -67,10 +66,8 @@ impl History {
     /// The record gets this relay's last good check, because another relay may have recorded a later one after the route came back.
     pub(super) async fn record_gap(&mut self) -> Result<(), StoreError> {
         if self.gap == Gap::Unrecorded {
-            let recorded = self.store.record_missing(&self.route, self.verified_at).await;
-            if self.unless_inaccessible(recorded)?.is_some() {
-                self.gap = Gap::Recorded;
-            }
+            self.store.record_missing(&self.route, self.verified_at).await?;
+            self.gap = Gap::Recorded;
         }
         Ok(())
     }
@@ -78,11 +75,8 @@ impl History {
     /// Adopts what the other relays have recorded.
     pub(super) async fn load(&mut self) -> Result<Snapshot, StoreError> {
         self.record_gap().await?;
-        let record = self.store.read(&self.route).await;
-        let record = self.unless_inaccessible(record)?.flatten();
-        if let Some(RouteRecord { verified_at, is_missing, .. }) =
-            record.filter(|_| self.gap != Gap::Unrecorded)
-        {
+        let record = self.store.route(&self.route).await?;
+        if let Some(RouteRecord { verified_at, is_missing, .. }) = record {
             self.verified_at = Some(verified_at);
             self.gap = if is_missing { Gap::Recorded } else { Gap::None };
         }
@@ -110,8 +104,7 @@ impl History {
                 }
             }
         }
-        let recorded = self.store.record_verified(&self.route, before.time, before.version).await;
-        self.unless_inaccessible(recorded)?;
+        self.store.record_verified(&self.route, before.time, before.version).await?;
         self.verified_at = Some(before.time);
         self.gap = Gap::None;
         Ok(())
@@ -143,31 +136,13 @@ impl History {
 
     /// At shutdown, reports a gap that no other relay will know of.
     pub(super) async fn close(&mut self) {
-        let error = self.record_gap().await.err();
-        if self.gap == Gap::Unrecorded {
+        if let Err(error) = self.record_gap().await {
             tracing::error!(
                 consumer = self.route.consumer.as_str(),
                 since = self.verified_at.map(tracing::field::display),
-                error = error.map(|error| chain(&error)),
+                error = chain(&error),
                 "stopping without a record of a missing route; once it is back, republish the events that were published since this time"
             );
-        }
-    }
-
-    /// A deployment that has not created or granted the table keeps running.
-    fn unless_inaccessible<T>(&mut self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
-        match result {
-            Err(error) if error.fault() == Fault::Schema => {
-                if !std::mem::replace(&mut self.has_warned, true) {
-                    tracing::warn!(
-                        consumer = self.route.consumer.as_str(),
-                        error = chain(&error),
-                        "route checks cannot be recorded, so missed events are republished only if this relay keeps running"
-                    );
-                }
-                Ok(None)
-            }
-            result => result.map(Some),
         }
     }
 }

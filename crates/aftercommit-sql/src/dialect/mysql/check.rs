@@ -1,43 +1,23 @@
-//! Startup checks of durability settings, tables and privileges.
+//! A worker's startup check, and the server's durability settings.
 
 use aftercommit_core::{BoxFuture, Finding};
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_inbox::StoreError;
+use aftercommit_inbox::admin::Role;
 
 use super::inbox::MySqlInbox;
-use super::migrate;
 use super::settings::{self, Settings};
+use super::{access, migrate};
 use crate::durability::{Unsafe, describe};
-use crate::executor::{Database as _, READ_WRITE};
+use crate::executor::Database as _;
 use crate::names::backquoted;
-use crate::server::Feature;
 
-/// The placeholders of the tables that a feature needs, with their privileges.
-const fn privileges(feature: Feature) -> &'static [(&'static str, &'static [&'static str])] {
-    match feature {
-        Feature::Inbox => &[("{messages}", READ_WRITE), ("{attempts}", READ_WRITE)],
-        Feature::Outbox => &[("{events}", READ_WRITE)],
-        Feature::Leases => &[("{leases}", READ_WRITE)],
-        Feature::Failures => {
-            &[("{failures}", READ_WRITE), ("{failure_keys}", READ_WRITE), ("{sequences}", &["SELECT"])]
-        }
-        Feature::Retention => &[
-            ("{retention}", &["SELECT", "INSERT", "UPDATE"]),
-            ("{leases}", &["SELECT", "DELETE"]),
-            ("{archive}", &["SELECT", "INSERT", "UPDATE"]),
-        ],
-    }
-}
-
-pub(super) fn run(inbox: &MySqlInbox, feature: Feature) -> BoxFuture<'_, Result<(), StoreError>> {
+pub(super) fn run(inbox: &MySqlInbox) -> BoxFuture<'_, Result<(), StoreError>> {
     Box::pin(async move {
         let settings = read_settings(inbox).await?;
         settings.can_write()?;
-        migrate::check_version(inbox).await?;
-        for (table, privileges) in privileges(feature) {
-            require(inbox, table, privileges).await?;
-        }
+        access::check(inbox, Role::Worker).await?;
         let (own, others) = non_transactional(inbox).await?;
-        if !others.is_empty() && matches!(feature, Feature::Inbox | Feature::Outbox) {
+        if !others.is_empty() {
             tracing::warn!("{}", describe(&others));
         }
         inbox.0.options.accepted.check(settings.unsafe_settings().chain(own))
@@ -67,26 +47,6 @@ pub(super) async fn diagnose(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreEr
 async fn read_settings(inbox: &MySqlInbox) -> Result<Settings, StoreError> {
     let rows = inbox.select("checking the settings", settings::QUERY, &[]).await?;
     Ok(Settings(rows.iter().map(|row| (row.string(0), row.string(1))).collect()))
-}
-
-pub(super) async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]) -> Result<(), StoreError> {
-    if inbox.allows(table, privileges).await? {
-        return Ok(());
-    }
-    let name = inbox.0.tables.fill(table);
-    let privileges = privileges.join(", ");
-    let user = inbox.select("checking privileges", "SELECT current_user()", &[]).await?;
-    let (user, host) = user.first().and_then(|row| row.text(0)?.rsplit_once('@')).unwrap_or_default();
-    let grant = format!("GRANT {privileges} ON {name} TO {}@{}", backquoted(user), backquoted(host));
-    // A user without any privilege on a table cannot tell whether it exists.
-    let what = if migrate::is_visible(inbox, table).await? {
-        format!("the user lacks a required privilege; run {grant}")
-    } else {
-        format!(
-            "table {name} is missing or hidden from this user; run migrate(), or if it exists, run {grant}"
-        )
-    };
-    Err(StoreError::new(Fault::Schema, what))
 }
 
 /// Describes the tables that cannot roll back, in the store's database and the connection's. Those of the store are refused. Those of the

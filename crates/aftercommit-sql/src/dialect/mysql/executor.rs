@@ -8,15 +8,12 @@ use sqlx::AssertSqlSafe;
 use sqlx::mysql::{MySql, MySqlArguments, MySqlRow};
 use sqlx::query::Query;
 
-use super::check;
 use super::driver::decode;
 use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
-use super::statements::ROLLBACK;
-use super::syntax::{DIALECT, NO_OP, text};
+use super::syntax::{DIALECT, NO_OP};
 use super::{fault, packet};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
-use crate::server::Feature;
 use crate::session::Phase;
 use crate::sharing::Sharing;
 use crate::timeout::with_timeout;
@@ -213,53 +210,8 @@ impl Database for MySqlInbox {
         &self.0.sharing
     }
 
-    async fn check_failure_tables(&self) -> Result<(), StoreError> {
-        check::run(self, Feature::Failures).await
-    }
-
-    /// The server reports a missing table only to a user who could read it.
-    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
-        let read = self.open_in_turn().await?.try_script(&format!("SELECT * FROM {table} WHERE false")).await;
-        match read {
-            Ok(_) => Ok(true),
-            Err(source) if fault::is_denied(&source) => {
-                check::require(self, table, &["SELECT"]).await.map(|()| true)
-            }
-            Err(source) if fault::is_inaccessible(&source) => Ok(false),
-            Err(source) => Err(fault::error("checking privileges", source)),
-        }
-    }
-
-    /// The server checks the privileges when it prepares a statement, including those of roles, which the information schema omits.
-    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
-        let column = match table {
-            "{events}" | "{scheduled}" => "event_id",
-            "{audit}" => "note",
-            "{relays}" => "instance",
-            _ => "consumer_name",
-        };
-        let prepare = |privilege: &&str| {
-            let statement = match *privilege {
-                "INSERT" => format!("INSERT INTO {table} ({column}) VALUES ('')"),
-                "UPDATE" => format!("UPDATE {table} SET {column} = '' WHERE false"),
-                "DELETE" => format!("DELETE FROM {table} WHERE false"),
-                _ => format!("SELECT * FROM {table} WHERE false"),
-            };
-            format!(
-                "SET @aftercommit = CONVERT({} USING utf8mb4); PREPARE aftercommit FROM @aftercommit; ",
-                text(&self.0.tables.fill(&statement))
-            )
-        };
-        // The script's transaction may be read-only, and could then not prepare a write.
-        let sql = format!(
-            "{ROLLBACK}; {}DEALLOCATE PREPARE aftercommit",
-            String::from_iter(privileges.iter().map(prepare))
-        );
-        match self.open_in_turn().await?.try_script(&sql).await {
-            Ok(_) => Ok(true),
-            Err(source) if fault::is_inaccessible(&source) => Ok(false),
-            Err(source) => Err(fault::error("checking privileges", source)),
-        }
+    async fn check_as_worker(&self) -> Result<(), StoreError> {
+        aftercommit_inbox::InboxStore::check(self).await
     }
 
     async fn change(

@@ -85,9 +85,9 @@ pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
     }
 }
 
-/// Whether a table is missing or the user may not use it.
-pub(super) fn is_inaccessible(error: &sqlx::Error) -> bool {
-    is_denied(error) || number(error).is_some_and(|number| MISSING.contains(&number))
+/// Whether a table or its database does not exist.
+pub(super) fn is_missing(error: &sqlx::Error) -> bool {
+    number(error).is_some_and(|number| MISSING.contains(&number))
 }
 
 pub(super) fn is_denied(error: &sqlx::Error) -> bool {

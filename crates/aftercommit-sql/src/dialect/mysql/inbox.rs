@@ -1,7 +1,6 @@
 //! The inbox's handle, and the state that its clones and sessions share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use sqlx::mysql::MySqlPool;
 
@@ -39,8 +38,6 @@ pub(super) struct Shared {
     pub(super) schema: Option<String>,
     pub(super) tables: Tables,
     pub(super) sql: Statements,
-    /// Whether `inbox_aggregates` was found inaccessible.
-    pub(super) lacks_aggregates: AtomicBool,
 }
 
 impl Shared {

@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 use sqlx::mysql::MySqlConnection;
 
-use super::check;
 use super::driver::{decode, fetch};
 use super::fault;
 use super::inbox::MySqlInbox;
@@ -17,7 +16,7 @@ use super::statements::SHORT_LOCK_TIMEOUT;
 use super::syntax::{DIALECT, NOW, text};
 use crate::executor::{Row, list};
 use crate::lease::{Status, acquisitions, complete_all, find, status};
-use crate::server::Feature;
+use crate::verifying;
 
 /// The condition that selects a lease, and the one that also requires its token.
 fn conditions(key: &LeaseKey) -> (String, String) {
@@ -40,17 +39,17 @@ async fn update(
 }
 
 fn decode_status(row: &Row) -> Status {
-    let owned = |column| row.text(column).map(str::to_owned);
-    let attempts = row.int(2).and_then(|attempts| attempts.try_into().ok());
-    (row.is_true(0), owned(1), attempts, owned(3), row.text(4).and_then(|seconds| seconds.parse().ok()))
+    Status {
+        is_done: row.is_true(0),
+        token: row.text(1).map(str::to_owned),
+        attempts: row.int(2).and_then(|attempts| attempts.try_into().ok()),
+        taken_from: row.text(3).map(str::to_owned),
+        seconds_left: row.text(4).and_then(|seconds| seconds.parse().ok()),
+    }
 }
 
 #[async_trait]
 impl LeaseStore for MySqlInbox {
-    async fn check_leases(&self) -> Result<(), StoreError> {
-        check::run(self, Feature::Leases).await
-    }
-
     async fn acquire_leases(
         &self,
         session: &mut MySqlSession,
@@ -143,5 +142,27 @@ impl LeaseStore for MySqlInbox {
         let completed = sqlx::raw_sql(AssertSqlSafe(sql)).execute(db).await;
         let completed = completed.map_err(|source| fault::error("completing leases", source))?;
         Ok(completed.rows_affected() == keys.len() as u64)
+    }
+
+    async fn verify_records(
+        &self,
+        session: &mut MySqlSession,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError> {
+        verifying::verify(session, keys).await
+    }
+
+    async fn sync_records(&self, session: &mut MySqlSession) -> Result<(), StoreError> {
+        verifying::sync_records(session).await
+    }
+
+    async fn replace_token(
+        &self,
+        session: &mut MySqlSession,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError> {
+        verifying::replace_token(session, key, token, duration).await
     }
 }

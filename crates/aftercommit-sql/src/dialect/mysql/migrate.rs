@@ -3,28 +3,29 @@
 //! MySQL commits each statement that creates or alters a table by itself. Every statement of the migration is therefore skipped or harmless
 //! when it is repeated, and the versions are recorded last. So it can be run again wherever it was interrupted.
 
+use std::error::Error as _;
 use std::time::Duration;
 
 use aftercommit_core::BoxFuture;
+use aftercommit_inbox::admin::Role;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::Connection as _;
 use sqlx::mysql::MySqlConnection;
 
 use super::driver::{decode, fetch};
-use super::fault;
 use super::inbox::{MySqlInbox, Shared};
 use super::options::MySqlInboxOptions;
 use super::syntax::DIALECT;
-use crate::executor::{Database as _, Row};
+use super::{access, fault};
+use crate::executor::Row;
 use crate::migration::{
     HEARTBEATS_SINCE, Migration, OWN_TABLES, RECORD_VERSIONS, SCRIPT_HEADER, STOP_FIRST, VERSION, heartbeats,
-    if_not_exists, is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running,
-    require_current,
+    if_not_exists, is_in_use, is_pending, log_migrated, migration, refuse_running,
 };
-use crate::names::{Name, Tables, backquoted};
+use crate::names::{Name, Tables, backquoted, prefixed_name};
 use crate::timeout::with_timeout;
 
-const MIGRATION: Migration = migration!("mysql");
+pub(super) const MIGRATION: Migration = migration!("mysql");
 
 /// The comment of every table, which tells it from one of the application's with the same name.
 pub(super) const COMMENT: &str = "aftercommit";
@@ -39,7 +40,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
 const VERSIONS: &str = "CREATE TABLE {versions} (version integer NOT NULL PRIMARY KEY, name varchar(64) NOT NULL, \
     applied_at datetime(6) NOT NULL DEFAULT (utc_timestamp(6))) ENGINE = InnoDB COMMENT = 'aftercommit'";
 
-const FOUND_VERSION: &str = "SELECT coalesce(max(version), 0) FROM {versions}";
+pub(super) const FOUND_VERSION: &str = "SELECT coalesce(max(version), 0) FROM {versions}";
 
 impl MySqlInboxOptions {
     /// Returns what [`migrate`](crate::MySqlInbox::migrate) does, as a script for a tool such as `sqlx migrate` or Flyway.
@@ -85,7 +86,10 @@ pub(super) fn run(inbox: &MySqlInbox) -> BoxFuture<'_, Result<(), StoreError>> {
         inbox.schema().await?;
         let mut migrator = Migrator { conn: inbox.acquire().await?.detach(), shared: &inbox.0 };
         migrator.lock().await?;
-        let found = migrator.create_and_read_version().await?;
+        let found = match migrator.create_and_read_version().await {
+            Err(error) if is_denied(&error) => return Err(explain_denial(inbox, error).await),
+            found => found?,
+        };
         if is_pending(found)? {
             migrator.migrate(found).await?;
             log_migrated(found);
@@ -94,6 +98,19 @@ pub(super) fn run(inbox: &MySqlInbox) -> BoxFuture<'_, Result<(), StoreError>> {
         let _ = migrator.conn.close().await;
         Ok(())
     })
+}
+
+fn is_denied(error: &StoreError) -> bool {
+    error.source().and_then(|source| source.downcast_ref()).is_some_and(fault::is_denied)
+}
+
+/// A worker migrates before its own check, which names everything that the user lacks. `error` stands if the user may read the
+/// versions table, which then does not exist yet.
+async fn explain_denial(inbox: &MySqlInbox, error: StoreError) -> StoreError {
+    match access::require_versions(inbox, Role::Worker).await {
+        Ok(()) => error,
+        Err(refusal) => refusal,
+    }
 }
 
 impl Migrator<'_> {
@@ -138,8 +155,7 @@ impl Migrator<'_> {
                     return failed(source);
                 }
                 let what = format!(
-                    "migrating failed: this user may neither read nor create {}; if it exists, grant SELECT on it, and otherwise \
-                     migrate as a user with CREATE",
+                    "migrating failed: this user may not create {}; migrate as a user with CREATE",
                     self.shared.tables.versions
                 );
                 StoreError::new(Fault::Refused, what).with_source(source)
@@ -158,7 +174,7 @@ impl Migrator<'_> {
             return Err(StoreError::new(Fault::Schema, what));
         }
         let prefix = &self.shared.options.prefix;
-        let exists = |table: &str| existing.iter().any(|row| row.string(0) == name(prefix, table));
+        let exists = |table: &str| existing.iter().any(|row| row.string(0) == prefixed_name(prefix, table));
         if found == HEARTBEATS_SINCE {
             let mut instances = Vec::new();
             for (_, sql) in heartbeats(&DIALECT).iter().filter(|(table, _)| exists(table)) {
@@ -194,42 +210,25 @@ fn failed(source: sqlx::Error) -> StoreError {
     }
 }
 
-/// The name of a placeholder's table, with the prefix and without quotes.
-fn name(prefix: &Name, table: &str) -> String {
-    Tables::quoted_by(str::to_owned, None, prefix).fill(table)
-}
-
 /// Returns the name and the comment of each of these tables that exists and that the user may see.
-fn comments<'a>(shared: &Shared, tables: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn comments<'a>(shared: &Shared, tables: impl IntoIterator<Item = &'a str>) -> String {
     let queries = tables.into_iter().map(|table| {
         format!(
             "SELECT '{0}', table_comment FROM information_schema.tables WHERE table_schema = {1} AND table_name = '{0}'",
-            name(&shared.options.prefix, table),
+            prefixed_name(&shared.options.prefix, table),
             shared.schema_sql()
         )
     });
     Vec::from_iter(queries).join("; ")
 }
 
-fn version(rows: &[Row]) -> i32 {
+pub(super) fn version(rows: &[Row]) -> i32 {
     rows.first().map_or(0, |row| row.count(0).try_into().unwrap_or(i32::MAX))
-}
-
-pub(super) async fn is_visible(inbox: &MySqlInbox, table: &str) -> Result<bool, StoreError> {
-    Ok(!inbox.select("checking the tables", &comments(&inbox.0, [table]), &[]).await?.is_empty())
 }
 
 /// Whether this is the name of one of the store's tables. A server may store names in lower case.
 pub(super) fn is_own(inbox: &MySqlInbox, table_name: &str) -> bool {
-    MIGRATION.tables().any(|table| name(&inbox.0.options.prefix, table).eq_ignore_ascii_case(table_name))
-}
-
-/// Rejects a missing versions table and other schema versions.
-pub(super) async fn check_version(inbox: &MySqlInbox) -> Result<(), StoreError> {
-    inbox.schema().await?;
-    if !is_visible(inbox, "{versions}").await? {
-        let what = format!("{}; if it exists, grant SELECT on it", missing_table(&inbox.0.tables.versions));
-        return Err(StoreError::new(Fault::Schema, what));
-    }
-    require_current(version(&inbox.select("checking the tables", FOUND_VERSION, &[]).await?))
+    MIGRATION
+        .tables()
+        .any(|table| prefixed_name(&inbox.0.options.prefix, table).eq_ignore_ascii_case(table_name))
 }

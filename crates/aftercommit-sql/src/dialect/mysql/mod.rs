@@ -2,6 +2,7 @@
 //!
 //! Both get the same SQL. Only MySQL runs the text in `/*!80000 … */`, and only MariaDB that in `/*M! … */`.
 
+mod access;
 mod check;
 mod claims;
 mod driver;

@@ -7,14 +7,15 @@ mod claim;
 mod replication;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::StoreError;
 use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::handling::is_rebuilding;
+use aftercommit_core::{StoreError, Subscription};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::routes::RouteStore;
+use aftercommit_outbox::routes::RouteRecord;
 use aftercommit_outbox::{
     Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
 };
@@ -32,14 +33,13 @@ use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability, Executor as _, list, or_null};
 use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
-use crate::outbox_poll;
-use crate::outbox_routes::{RouteOutbox, RouteTable};
+use crate::outbox_routes::RouteOutbox;
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
-use crate::server::Feature;
 use crate::syntax::row_limit;
+use crate::{outbox_backlog, outbox_poll, outbox_routes};
 use replication::WaitingCommits;
 
 /// Unpublished and due, with no lease or an expired one.
@@ -181,7 +181,7 @@ impl OutboxStore for MySqlOutbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        check::run(&self.inbox, Feature::Outbox).await
+        check::run(&self.inbox).await
     }
 
     async fn append(&self, db: &mut MySqlConnection, events: &[Event]) -> Result<(), StoreError> {
@@ -270,13 +270,13 @@ impl OutboxStore for MySqlOutbox {
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        self.prune_before(None, age, limit).await
+        self.delete_published(None, age, limit).await
     }
 
     /// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
     /// longest delays have been retried most, so a sample of them gives the oldest age.
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        self.scheduler.backlog(&self.inbox).await
+        outbox_backlog::read(&self.inbox).await
     }
 
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
@@ -291,12 +291,50 @@ impl OutboxStore for MySqlOutbox {
         crate::facts::record_relay(&self.inbox, heartbeat).await
     }
 
-    async fn check_scheduled(&self) -> Result<(), StoreError> {
-        self.scheduler.check(&self.inbox).await
+    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        outbox_routes::now(self).await
     }
 
-    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
-        Some(Arc::new(RouteTable(Box::new(self.clone()))))
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
+        outbox_routes::read(self, route).await
+    }
+
+    async fn record_missing(
+        &self,
+        route: &Subscription,
+        since: Option<OffsetDateTime>,
+    ) -> Result<(), StoreError> {
+        outbox_routes::record_missing(self, route, since).await
+    }
+
+    async fn record_verified(
+        &self,
+        route: &Subscription,
+        time: OffsetDateTime,
+        version: Option<i64>,
+    ) -> Result<(), StoreError> {
+        outbox_routes::record_verified(self, route, time, version).await
+    }
+
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
+        outbox_routes::revoke_claims(self, grace).await
+    }
+
+    async fn republish(
+        &self,
+        published: RangeInclusive<OffsetDateTime>,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        outbox_routes::republish(self, published, limit).await
+    }
+
+    async fn prune_before(
+        &self,
+        time: OffsetDateTime,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.delete_published(Some(time), age, limit).await
     }
 }
 
@@ -310,7 +348,7 @@ impl RouteOutbox for MySqlOutbox {
         self.commit_durably(&mut self.open_to_write().await?, call, sql).await.map(drop)
     }
 
-    async fn prune_before(
+    async fn delete_published(
         &self,
         time: Option<OffsetDateTime>,
         age: Duration,

@@ -3,17 +3,15 @@
 //! A prune walks the primary key, which is the table's physical order. That needs no index on `processed_at`, which every insert would
 //! pay for.
 
-use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::{RetentionStore, StoreError};
 use async_trait::async_trait;
-use time::OffsetDateTime;
 
-use super::check;
 use super::inbox::MySqlInbox;
-use super::syntax::{DIALECT, NOW, text};
-use crate::executor::{Database as _, Durability, Executor as _, Row, list};
-use crate::retention;
-use crate::server::Feature;
+use super::syntax::{DIALECT, text};
+use crate::executor::{Database as _, Executor as _, Row, list};
+use crate::{progress, retention};
 
 /// The number of rows that one batch reads, and so the maximum that it deletes.
 const WINDOW: usize = 1000;
@@ -24,31 +22,21 @@ fn ids(rows: &[Row]) -> impl Iterator<Item = &str> {
 
 #[async_trait]
 impl RetentionStore for MySqlInbox {
-    async fn check_retention(&self) -> Result<(), StoreError> {
-        check::run(self, Feature::Retention).await
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        progress::record(self, report).await
     }
 
-    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-        let consumer = text(report.consumer.as_str());
-        let seconds = report.retention.as_secs_f64();
-        let archives = report.archives;
-        let [quiet, interval] = [report.quiet, report.interval].map(|age| DIALECT.clock.ago(age));
-        let is_quiet =
-            format!("consumer_name = {consumer} AND NOT {} AND behind_at <= {quiet}", report.is_behind);
-        let sql = format!(
-            "INSERT INTO {{retention}} (consumer_name) VALUES ({consumer}) ON DUPLICATE KEY UPDATE archives = archives; \
-             SELECT count(*) INTO @aftercommit FROM {{retention}} WHERE {is_quiet} AND coalesce(prune_started_at <= {interval}, true); \
-             UPDATE {{retention}} SET caught_up_at = {NOW}, prune_started_at = if(@aftercommit, {NOW}, prune_started_at) WHERE {is_quiet}; \
-             UPDATE {{retention}} SET retention_seconds = {seconds:.3}, archives = {archives}, \
-             behind_at = if({}, {NOW}, coalesce(behind_at, {NOW})) WHERE consumer_name = {consumer}; \
-             SELECT prune_started_at FROM {{retention}} WHERE consumer_name = {consumer} AND @aftercommit",
-            report.is_behind
-        );
-        Ok(self
-            .change("updating the retention state", &sql, Durability::Unsynced)
-            .await?
-            .first()
-            .and_then(|row| row.time(0)))
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        progress::sources(self, consumer.as_str()).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        progress::forget(self, consumer, broker, source).await
     }
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {

@@ -2,8 +2,6 @@
 //!
 //! A handler's transaction may have an old snapshot, so every read in it is a locking one.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::{Advance, Fault, SequenceStore, StoreError};
 use async_trait::async_trait;
@@ -49,24 +47,6 @@ fn previous(rows: &[Row]) -> Result<i64, StoreError> {
     })
 }
 
-impl MySqlInbox {
-    /// Runs a statement on `inbox_aggregates`, unless that is inaccessible. Its failure does not affect the transaction.
-    async fn on_aggregates(&self, db: &mut MySqlConnection, sql: &str) -> Result<(), StoreError> {
-        if self.0.lacks_aggregates.load(Relaxed) {
-            return Ok(());
-        }
-        match fetch(db, self.0.tables.fill(sql)).await {
-            Err(source) if fault::is_inaccessible(&source) => {
-                if !self.0.lacks_aggregates.swap(true, Relaxed) {
-                    sequences::warn_of_unrecorded_sources();
-                }
-                Ok(())
-            }
-            result => result.map(drop).map_err(|source| fault::error(CALL, source)),
-        }
-    }
-}
-
 #[async_trait]
 impl SequenceStore for MySqlInbox {
     async fn advance(
@@ -102,7 +82,7 @@ impl SequenceStore for MySqlInbox {
                 values,
                 text(source)
             );
-            self.on_aggregates(db, &sql).await?;
+            fetch(db, self.0.tables.fill(&sql)).await.map_err(|source| fault::error(CALL, source))?;
         }
         Ok(advance)
     }
@@ -119,14 +99,8 @@ impl SequenceStore for MySqlInbox {
             row,
             i64::MAX
         );
-        match fetch(db, self.0.tables.fill(&sql)).await.and_then(decode) {
-            Ok(rows) => Ok(rows.iter().map(|row| row.string(0)).collect()),
-            Err(source) if fault::is_denied(&source) => {
-                Err(sequences::unknown_sources(&self.0.tables.aggregates))
-            }
-            Err(source) if fault::is_inaccessible(&source) => Ok(Vec::new()),
-            Err(source) => Err(fault::error(CALL, source)),
-        }
+        let rows = fetch(db, self.0.tables.fill(&sql)).await.and_then(decode);
+        Ok(rows.map_err(|source| fault::error(CALL, source))?.iter().map(|row| row.string(0)).collect())
     }
 
     async fn last_applied(

@@ -291,8 +291,8 @@ impl Session for MySqlSession {
         self.expires_at
     }
 
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        Some(self)
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self
     }
 
     fn discard(mut self) {

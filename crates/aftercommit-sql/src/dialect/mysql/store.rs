@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, ConsumerName, Finding, chain, inert};
@@ -13,19 +12,18 @@ use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use time::OffsetDateTime;
 
-use super::check;
 use super::inbox::{MySqlInbox, Shared};
 use super::options::MySqlInboxOptions;
 use super::outbox::MySqlOutbox;
 use super::session::MySqlSession;
 use super::statements::{ROLLBACK, Statements};
 use super::syntax::text;
-use super::{fault, migrate};
-use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
+use super::{access, check, fault, migrate};
+use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
 use crate::executor::Database as _;
 use crate::fault::classify_chain;
 use crate::names::{Name, Tables, backquoted};
-use crate::server::{self, Feature};
+use crate::server;
 use crate::sharing::Sharing;
 use crate::timeout::with_timeout;
 use crate::url::MySqlUrl;
@@ -50,7 +48,6 @@ impl MySqlInbox {
             tables: Tables::quoted_by(backquoted, schema, &options.prefix),
             schema: schema.map(str::to_owned),
             sql: Statements::new(&options),
-            lacks_aggregates: AtomicBool::new(false),
             pool,
             options,
         }))
@@ -97,7 +94,8 @@ impl MySqlInbox {
     /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if the tables are newer than this release or the application has a table of the same name,
+    /// [`Fault::Schema`] if the tables are newer than this release, the user may not read their version, or the application has a
+    /// table of the same name.
     /// [`Fault::Refused`] if the user may not create or alter them, or while a consumer or relay runs on an earlier version of them.
     /// [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed.
     ///
@@ -107,10 +105,9 @@ impl MySqlInbox {
         migrate::run(self).await
     }
 
-    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    /// For the CLI: the quoted name of `inbox_mirror`.
     #[doc(hidden)]
     pub async fn mirror_table(&self) -> Result<String, StoreError> {
-        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
         Ok(self.0.tables.fill("{mirror}"))
     }
 
@@ -267,7 +264,7 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
     })
 }
 
-impl_inbox_admin!(MySqlInbox, check::diagnose);
+impl_inbox_admin!(MySqlInbox, access::check, check::diagnose);
 
 impl aftercommit_outbox::HasOutbox for MySqlInbox {
     type Outbox = MySqlOutbox;
@@ -295,7 +292,7 @@ impl InboxStore for MySqlInbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        check::run(self, Feature::Inbox).await
+        check::run(self).await
     }
 
     async fn open(&self) -> Result<MySqlSession, StoreError> {
@@ -306,7 +303,7 @@ impl InboxStore for MySqlInbox {
         classify_chain(error, fault::of_returned)
     }
 
-    optional_stores!();
+    shared_stores!();
 
     fn wake_relays(&self) {
         self.0.sharing.wake_relays();

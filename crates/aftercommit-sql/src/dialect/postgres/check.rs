@@ -1,22 +1,37 @@
-//! Startup checks of durability settings, tables and privileges.
+//! A worker's startup check, and the server's durability settings.
 
 use aftercommit_core::Finding;
+use aftercommit_inbox::admin::Role;
+use aftercommit_inbox::control::facts::Side;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{Connection, Row};
 
+use super::installation::Installation;
 use super::options::PgInboxOptions;
 use super::outbox::index;
-use super::{fault, grants, migrate};
+use super::{access, fault, grants, migrate};
 use crate::durability::Unsafe;
-use crate::executor::READ_WRITE;
 use crate::names::Tables;
-use crate::server::Feature;
 
 const MIN_VERSION: i32 = 130_000;
 
 pub(super) const UNSAFE_NAMES: [&str; 4] =
     ["fsync", "full_page_writes", "synchronous_commit", "unlogged_tables"];
+
+/// The tables whose rows a server crash must not lose.
+const DURABLE_TABLES: [&str; 10] = [
+    "{messages}",
+    "{attempts}",
+    "{sequences}",
+    "{events}",
+    "{scheduled}",
+    "{leases}",
+    "{failures}",
+    "{failure_keys}",
+    "{retention}",
+    "{archive}",
+];
 
 /// Reads the effective settings, including overrides for the role, database and connection.
 ///
@@ -36,37 +51,12 @@ const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS ver
     OR to_regprocedure('aurora_version()') IS NOT NULL \
     OR EXISTS (SELECT FROM pg_settings WHERE name = 'rds.extensions' AND setting LIKE '%aurora_stat_utils%') AS has_remote_storage";
 
-/// The required privileges, as parallel lists of tables and privileges.
-fn privileges(feature: Feature, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
-    let privileges: &[(&str, &[&'static str])] = match feature {
-        Feature::Inbox => {
-            &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, READ_WRITE)]
-        }
-        Feature::Outbox => &[(&tables.events, READ_WRITE)],
-        Feature::Leases => &[(&tables.leases, READ_WRITE)],
-        Feature::Failures => &[
-            (&tables.failures, READ_WRITE),
-            (&tables.failure_keys, READ_WRITE),
-            (&tables.sequences, &["SELECT"]),
-        ],
-        Feature::Retention => &[
-            (&tables.retention, &["SELECT", "INSERT", "UPDATE"]),
-            (&tables.leases, &["SELECT", "DELETE"]),
-            (&tables.archive, &["INSERT"]),
-        ],
-    };
-    privileges
-        .iter()
-        .flat_map(|(table, privileges)| privileges.iter().map(|privilege| (*table, *privilege)))
-        .unzip()
-}
-
 /// Runs in one transaction, so that a pooler keeps all checks on one server connection.
 pub(super) async fn run(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
-    tables: &Tables,
-    feature: Feature,
+    installed: &Installation,
+    side: Side,
 ) -> Result<(), StoreError> {
     const CALL: &str = "checking the settings";
     let failed = |source| fault::error(fault::of_statement(&source), CALL, source);
@@ -74,44 +64,25 @@ pub(super) async fn run(
     let row = sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await.map_err(failed)?;
     let settings = Settings::read(&row).map_err(failed)?;
     settings.can_write()?;
-    let (names, privileges) = privileges(feature, tables);
-    migrate::check(&mut conn, tables, &names).await?;
-    if let Some(missing_privilege) =
-        missing_privilege(&mut conn, &names, &privileges).await.map_err(failed)?
-    {
-        return Err(StoreError::new(Fault::Schema, missing_privilege));
+    let tables = access::check(&mut conn, installed, Role::Worker).await?;
+    if side == Side::Outbox {
+        index::check(&mut conn, &installed.tables).await.map_err(failed)?;
     }
-    if matches!(feature, Feature::Outbox) {
-        index::check(&mut conn, tables).await.map_err(failed)?;
-    }
-    let unlogged = unlogged(&mut conn, &names).await.map_err(failed)?;
     conn.rollback().await.map_err(failed)?;
-    options.accepted.check(settings.unsafe_settings().chain(unlogged))
+    options.accepted.check(settings.unsafe_settings().chain(unlogged_tables(&tables)))
 }
 
 /// The settings and tables that can lose commits, whether or not the tables exist.
 pub(super) async fn durability(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
-    tables: &Tables,
+    installed: &Installation,
 ) -> Result<Vec<Finding>, sqlx::Error> {
     let mut conn = conn.begin().await?;
     let settings = Settings::read(&sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await?)?;
-    let unlogged = unlogged(
-        &mut conn,
-        &[
-            &tables.messages,
-            &tables.attempts,
-            &tables.events,
-            &tables.scheduled,
-            &tables.leases,
-            &tables.failures,
-            &tables.failure_keys,
-        ],
-    )
-    .await?;
+    let tables = access::read(&mut conn, installed).await?;
     conn.rollback().await?;
-    Ok(options.accepted.findings(settings.unsafe_settings().chain(unlogged)))
+    Ok(options.accepted.findings(settings.unsafe_settings().chain(unlogged_tables(&tables))))
 }
 
 /// The settings, missing privileges and open grants that threaten the broker's tables.
@@ -131,7 +102,8 @@ pub(super) async fn of_broker(
     if let Some(error) = settings.can_write().err().filter(|error| !error.is_retryable()) {
         findings.push(Finding::refuse(place, error.to_string(), "use another database as the broker"));
     }
-    let each = names.iter().flat_map(|table| READ_WRITE.iter().map(|privilege| (*table, *privilege)));
+    let each =
+        names.iter().flat_map(|table| crate::roles::READ_WRITE.iter().map(|privilege| (*table, *privilege)));
     let (names, privileges): (Vec<_>, Vec<_>) = each.unzip();
     if let Some(missing) = missing_privilege(&mut conn, &names, &privileges).await? {
         let fix = "grant SELECT, INSERT, UPDATE and DELETE on each aftercommit_queue table";
@@ -249,6 +221,7 @@ impl Settings {
 }
 
 /// Describes the first missing privilege, with the GRANT that fixes it.
+#[cfg(feature = "pgqueue")]
 async fn missing_privilege(
     conn: &mut PgConnection,
     names: &[&str],
@@ -262,19 +235,22 @@ async fn missing_privilege(
     Ok(grant.map(|grant| format!("the role lacks a required privilege; run {grant}")))
 }
 
-/// Describes each table that a server crash would empty.
+/// Describes each of the broker's tables that a server crash would empty.
+#[cfg(feature = "pgqueue")]
 async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Unsafe>, sqlx::Error> {
     let sql = "SELECT oid::regclass::text FROM pg_class \
         WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
     let found: Vec<String> = sqlx::query_scalar(sql).bind(names).persistent(false).fetch_all(conn).await?;
-    Ok(found
-        .iter()
-        .map(|table| {
-            let fix = format!("run ALTER TABLE {table} SET LOGGED");
-            (
-                "unlogged_tables",
-                Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix),
-            )
-        })
-        .collect())
+    Ok(found.iter().map(|table| unlogged_table(table)).collect())
+}
+
+fn unlogged_tables(tables: &[access::Table]) -> impl Iterator<Item = Unsafe> {
+    let unlogged =
+        tables.iter().filter(|table| table.is_unlogged && DURABLE_TABLES.contains(&table.placeholder));
+    unlogged.map(|table| unlogged_table(&table.name))
+}
+
+fn unlogged_table(table: &str) -> Unsafe {
+    let fix = format!("run ALTER TABLE {table} SET LOGGED");
+    ("unlogged_tables", Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix))
 }

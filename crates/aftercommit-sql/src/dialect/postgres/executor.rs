@@ -11,9 +11,8 @@ use super::inbox::PgInbox;
 use super::session::PgSession;
 use super::statements::{Setting, set_local, timeouts};
 use super::syntax::DIALECT;
-use super::{fault, standalone};
-use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind, list};
-use crate::server::Feature;
+use super::{access, fault, standalone};
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::session::Phase;
 use crate::sharing::Sharing;
 
@@ -24,12 +23,6 @@ const USE_INDEXES: [Setting; 4] =
 
 /// An unguarded query gets the lock timeout on the client, plus this for its round trip.
 const ROUND_TRIP: Duration = Duration::from_secs(2);
-
-/// Whether the policies of table `t` let the role read every row. Only the constant `true` is known to.
-const ALLOWS_ALL_ROWS: &str = "SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
-    FROM (SELECT polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) AS is_true FROM pg_policy \
-    WHERE polrelid = t AND polcmd IN ('r', '*') AND EXISTS (SELECT FROM unnest(polroles) AS r (id) \
-    WHERE CASE WHEN id = 0 THEN true ELSE pg_has_role(id, 'USAGE') END)) AS p";
 
 impl PgSession {
     /// Runs SQL as it is, and moves to phase `then`.
@@ -142,34 +135,14 @@ impl Database for PgInbox {
         &self.0.sharing
     }
 
-    async fn check_failure_tables(&self) -> Result<(), StoreError> {
-        self.check_feature(Feature::Failures).await
+    async fn check_as_worker(&self) -> Result<(), StoreError> {
+        aftercommit_inbox::InboxStore::check(self).await
     }
 
-    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
-        self.can_read_each(&[table]).await?.pop().unwrap_or(Ok(false))
-    }
-
-    async fn can_read_each(&self, tables: &[&str]) -> Result<Vec<Result<bool, StoreError>>, StoreError> {
-        let installed = self.installation().await?;
-        let names = Vec::from_iter(tables.iter().map(|table| installed.tables.fill(table)));
-        let sql = format!(
-            "SELECT has_table_privilege(t, 'SELECT'), NOT row_security_active(t) OR ({ALLOWS_ALL_ROWS}), quote_ident(current_user) \
-             FROM unnest(ARRAY[{}]::oid[]) WITH ORDINALITY AS found (t, number) ORDER BY number",
-            list(names.iter().map(|name| format!("to_regclass({})", (self.dialect().text)(name))))
-        );
-        let rows = self.select("checking privileges", &sql, &[]).await?;
-        Ok(names.iter().zip(&rows).map(|(name, row)| decode_access(name, row)).collect())
-    }
-
-    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
-        let table = (self.dialect().text)(&self.installation().await?.tables.fill(table));
-        let held = Vec::from_iter(
-            privileges.iter().map(|name| format!("has_table_privilege(to_regclass({table}), '{name}')")),
-        );
-        let found =
-            self.select("checking privileges", &format!("SELECT {}", held.join(" AND ")), &[]).await?;
-        Ok(found.iter().any(|row| row.is_true(0)))
+    async fn require_all_rows(&self, table: &'static str) -> Result<(), StoreError> {
+        let sql = access::query(&*self.installation().await?, &[table]);
+        let rows = self.select("checking row-level security", &sql, &[]).await?;
+        access::refuse_hidden_rows(&access::decode(&[table], &rows))
     }
 
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
@@ -226,21 +199,4 @@ impl Database for PgInbox {
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
         Ok(Box::new(self.open_in_turn().await?))
     }
-}
-
-/// The privilege is NULL for a table that does not exist.
-fn decode_access(name: &str, row: &Row) -> Result<bool, StoreError> {
-    if row.int(0).is_none() {
-        return Ok(false);
-    }
-    let role = row.string(2);
-    let what = match (row.is_true(0), row.is_true(1)) {
-        (true, true) => return Ok(true),
-        (false, _) => format!("the role cannot read {name}; run GRANT SELECT ON {name} TO {role}"),
-        (true, false) => format!(
-            "row-level security may hide rows of {name} from the role; give it BYPASSRLS, or run \
-             CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {role} USING (true)"
-        ),
-    };
-    Err(StoreError::new(Fault::Schema, what))
 }

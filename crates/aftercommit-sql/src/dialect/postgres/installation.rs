@@ -15,7 +15,7 @@ use super::protocol::Protocol;
 use super::sequence_sql;
 use super::statements::Statements;
 use crate::lease;
-use crate::names::Tables;
+use crate::names::{Name, Tables};
 
 const PUBLIC: &str = "public";
 
@@ -34,6 +34,7 @@ pub(super) const FIND: &str = "WITH found AS (SELECT nspname, array_position(cur
 /// One set of tables.
 pub(super) struct Installation {
     pub(super) schema: String,
+    pub(super) prefix: Name,
     pub(super) tables: Tables,
     pub(super) sql: Statements,
     pub(super) sequences: sequence_sql::Statements,
@@ -48,6 +49,7 @@ impl Installation {
         let tables = Tables::new(Some(schema), &options.prefix);
         Arc::new(Self {
             schema: schema.to_owned(),
+            prefix: options.prefix.clone(),
             sql: Statements::new(options, &tables),
             sequences: sequence_sql::Statements::new(&tables),
             leases: lease::Statements::postgres(),

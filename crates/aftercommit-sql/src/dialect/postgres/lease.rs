@@ -19,7 +19,7 @@ use super::statements::{claim_lock_timeout, set_local};
 use super::syntax::DIALECT;
 use super::{fault, standalone};
 use crate::lease::{acquisitions, complete_all, not_held};
-use crate::server::Feature;
+use crate::verifying;
 
 fn literals(key: &LeaseKey) -> [Literal; 3] {
     [key.consumer.as_str(), key.id.as_str(), &key.token].map(Literal::text)
@@ -44,10 +44,6 @@ fn sql_for_all(installed: &Installation, template: &str, keys: &[&LeaseKey], dur
 
 #[async_trait]
 impl LeaseStore for PgInbox {
-    async fn check_leases(&self) -> Result<(), StoreError> {
-        self.check_feature(Feature::Leases).await
-    }
-
     async fn acquire_leases(
         &self,
         session: &mut PgSession,
@@ -115,5 +111,27 @@ impl LeaseStore for PgInbox {
         let completed = completed
             .map_err(|source| fault::error(fault::of_statement(&source), "completing leases", source))?;
         Ok(completed.rows_affected() == keys.len() as u64)
+    }
+
+    async fn verify_records(
+        &self,
+        session: &mut PgSession,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError> {
+        verifying::verify(session, keys).await
+    }
+
+    async fn sync_records(&self, session: &mut PgSession) -> Result<(), StoreError> {
+        verifying::sync_records(session).await
+    }
+
+    async fn replace_token(
+        &self,
+        session: &mut PgSession,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError> {
+        verifying::replace_token(session, key, token, duration).await
     }
 }

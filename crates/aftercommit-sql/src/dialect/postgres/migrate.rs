@@ -1,5 +1,6 @@
 //! Migrations, tracked in their own table because `sqlx::migrate!` belongs to the application.
 
+use aftercommit_inbox::admin::Role;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
@@ -8,14 +9,14 @@ use super::installation::{FIND, INDEPENDENT, Installation};
 use super::options::PgInboxOptions;
 use super::outbox::index;
 use super::syntax::DIALECT;
-use super::{fault, grants};
+use super::{access, fault, grants};
 use crate::migration::{
     HEARTBEATS_SINCE, Migration, OWN_TABLES, RECORD_VERSIONS, SCRIPT_HEADER, STOP_FIRST, VERSION, heartbeats,
-    is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running, require_current,
+    is_in_use, is_pending, log_migrated, migration, refuse_running,
 };
 use crate::names::{Name, Tables};
 
-const MIGRATION: Migration = migration!("postgres");
+pub(super) const MIGRATION: Migration = migration!("postgres");
 
 /// Migrations use one transaction and a transaction-level lock, so they are safe behind a transaction pooler and after
 /// a crash.
@@ -90,7 +91,16 @@ pub(super) async fn run(
 ) -> Result<(), StoreError> {
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
     lock(&mut transaction, &target.tables).await.map_err(failed)?;
-    let found = version(&mut transaction, &target.tables).await.map_err(failed)?.unwrap_or(0);
+    let found = match version(&mut transaction, &target.tables).await {
+        Ok(found) => found.unwrap_or(0),
+        Err(source) if is_denied(&source) => {
+            // A worker migrates before its own check, which names everything that the role lacks.
+            transaction.rollback().await.map_err(failed)?;
+            access::check(conn, target, Role::Worker).await?;
+            return Err(failed(source));
+        }
+        Err(source) => return Err(failed(source)),
+    };
     let is_pending = is_pending(found)?;
     if is_pending {
         let failed = |source| failed_from(found, source);
@@ -122,15 +132,17 @@ fn failed(source: sqlx::Error) -> StoreError {
 
 /// The error of an upgrade from version `found`.
 fn failed_from(found: i32, source: sqlx::Error) -> StoreError {
-    let code = source.as_database_error().and_then(|error| error.code());
-    let is_denied = code.as_deref() == Some(INSUFFICIENT_PRIVILEGE);
-    if found == 0 || !is_denied {
+    if found == 0 || !is_denied(&source) {
         return failed(source);
     }
     let what = format!(
         "this role may not upgrade the inbox and outbox tables from version {found} to {VERSION}; migrate as their owner"
     );
     StoreError::new(Fault::Refused, what).with_source(source)
+}
+
+fn is_denied(error: &sqlx::Error) -> bool {
+    fault::code(error) == Some(INSUFFICIENT_PRIVILEGE)
 }
 
 /// The ids of the consumers and relays that are running.
@@ -154,32 +166,17 @@ async fn lock(conn: &mut PgConnection, tables: &Tables) -> Result<(), sqlx::Erro
         .map(drop)
 }
 
-/// Rejects missing tables and other schema versions.
-pub(super) async fn check(conn: &mut PgConnection, tables: &Tables, used: &[&str]) -> Result<(), StoreError> {
-    let failed = |source| fault::error(fault::of_statement(&source), "checking the tables", source);
-    let found = version(conn, tables).await.map_err(failed)?;
-    require_current(found.ok_or_else(|| missing_table(&tables.versions))?)?;
-    let mut needed = vec![&*tables.messages, &tables.attempts, &tables.events, &tables.sequences];
-    for table in used {
-        if !needed.contains(table) {
-            needed.push(table);
-        }
-    }
-    for table in needed {
-        if !exists(conn, table).await.map_err(failed)? {
-            return Err(missing_table(table));
-        }
-    }
-    Ok(())
-}
-
 /// `None` if the versions table does not exist.
 async fn version(conn: &mut PgConnection, tables: &Tables) -> Result<Option<i32>, sqlx::Error> {
     if !exists(conn, &tables.versions).await? {
         return Ok(None);
     }
+    read_version(conn, tables).await.map(Some)
+}
+
+pub(super) async fn read_version(conn: &mut PgConnection, tables: &Tables) -> Result<i32, sqlx::Error> {
     let sql = tables.fill("SELECT coalesce(max(version), 0) FROM {versions}");
-    sqlx::query(AssertSqlSafe(sql)).persistent(false).fetch_one(conn).await?.try_get(0).map(Some)
+    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_one(conn).await?.try_get(0)
 }
 
 async fn exists(conn: &mut PgConnection, table: &str) -> Result<bool, sqlx::Error> {

@@ -1,5 +1,6 @@
 //! PostgreSQL 13 and later.
 
+mod access;
 mod check;
 mod driver;
 mod executor;

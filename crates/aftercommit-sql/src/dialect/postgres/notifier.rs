@@ -4,10 +4,11 @@
 //! A notification is therefore a statement of its own, which is not flushed because it writes nothing. It is only a hint, and can be lost.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
+use parking_lot::Mutex;
 use sqlx::postgres::{PgConnectOptions, PgListener, PgPool, PgPoolOptions};
 use sqlx::{Acquire as _, AssertSqlSafe};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -17,7 +18,6 @@ use super::pooler;
 use super::prepared::Literal;
 use super::servers::{TIMEOUT, address};
 use super::store::closed_on_drop;
-use crate::sharing::lock;
 
 /// The payload is `table` or `schema.table`. A second line may name the sender, and a third its [`Subjects`].
 const CHANNEL: &str = "aftercommit";
@@ -72,7 +72,7 @@ impl PgNotifier {
     pub(super) fn notify(&self, pool: &PgPool, subjects: Subjects) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let is_sending = {
-            let mut sending = lock(&self.sending);
+            let mut sending = self.sending.lock();
             let wanted = sending.unwrap_or_default() | subjects;
             sending.replace(wanted).is_some()
         };
@@ -83,7 +83,7 @@ impl PgNotifier {
         let payload = self.payload.clone();
         let batch_interval = self.batch_interval;
         // Also runs if the task's runtime shuts down, so that another runtime can send the next notification.
-        let sending = scopeguard::guard(Arc::clone(&self.sending), |sending| *lock(&sending) = None);
+        let sending = scopeguard::guard(Arc::clone(&self.sending), |sending| *sending.lock() = None);
         runtime.spawn(async move {
             while let Some(subjects) = take_request(&sending) {
                 let payload = Literal::text(&format!("{payload}\n{subjects:x}")).into_sql();
@@ -168,7 +168,7 @@ enum Ended {
 
 /// Returns the subjects of the next notification. Without any, the task ends.
 fn take_request(sending: &Mutex<Option<Subjects>>) -> Option<Subjects> {
-    let mut sending = lock(sending);
+    let mut sending = sending.lock();
     let wanted = sending.filter(|subjects| *subjects != 0);
     *sending = wanted.map(|_| 0);
     wanted

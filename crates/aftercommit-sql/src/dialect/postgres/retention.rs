@@ -3,19 +3,17 @@
 //! A prune walks the table's pages in order. That needs no index on `processed_at`, which every insert would pay for and a
 //! migration would have to build.
 
-use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::{Fault, RetentionStore, StoreError};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, FromRow};
-use time::OffsetDateTime;
 
 use super::inbox::PgInbox;
 use super::standalone;
-use crate::clock::Clock;
-use crate::retention;
-use crate::server::Feature;
+use crate::{progress, retention};
 
 /// The maximum number of records that one transaction deletes.
 const BATCH: i64 = 1000;
@@ -56,16 +54,21 @@ impl PgInbox {
 
 #[async_trait]
 impl RetentionStore for PgInbox {
-    async fn check_retention(&self) -> Result<(), StoreError> {
-        self.check_feature(Feature::Retention).await
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        progress::record(self, report).await
     }
 
-    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-        let sql = retention::report(&Clock::POSTGRES, report);
-        let rows = self
-            .fetch("updating the retention state", &sql, |query| query.bind(report.consumer.as_str()))
-            .await?;
-        Ok(rows.into_iter().find_map(|(now,)| now))
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        progress::sources(self, consumer.as_str()).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        progress::forget(self, consumer, broker, source).await
     }
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {

@@ -1,7 +1,5 @@
 //! The SQL of sequence tracking.
 
-use std::sync::OnceLock;
-
 use sqlx::SqlStr;
 
 use crate::names::Tables;
@@ -12,7 +10,6 @@ pub(super) struct Statements {
     pub(super) last: SqlStr,
     pub(super) advance_from: SqlStr,
     pub(super) sources: SqlStr,
-    pub(super) records_sources: OnceLock<bool>,
 }
 
 /// ON CONFLICT locks the row and sees the latest committed value, or fails to serialize if that is outside the
@@ -35,7 +32,6 @@ impl Statements {
                 "WITH advanced AS ({ADVANCE}), {RECORD_SOURCE} SELECT last_applied FROM advanced"
             )),
             sources: tables.sql(sequences::SOURCES),
-            records_sources: OnceLock::new(),
         }
     }
 }

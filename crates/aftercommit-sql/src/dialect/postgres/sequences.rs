@@ -9,29 +9,11 @@ use super::fault;
 use super::inbox::PgInbox;
 use crate::sequences;
 
-const MAY_RECORD: &str = "SELECT coalesce(has_table_privilege(to_regclass($1), 'SELECT') AND has_table_privilege(to_regclass($1), 'INSERT'), false)";
-
-/// NULL if the table does not exist.
-const MAY_READ: &str = "SELECT has_table_privilege(to_regclass($1), 'SELECT')";
-
 fn failed(source: sqlx::Error) -> StoreError {
     fault::error(fault::of_statement(&source), "advancing a sequence", source)
 }
 
 impl PgInbox {
-    async fn records_sources(&self, db: &mut PgConnection) -> Result<bool, StoreError> {
-        let installed = self.installation_on(db).await?;
-        if let Some(known) = installed.sequences.records_sources.get() {
-            return Ok(*known);
-        }
-        let query = sqlx::query_scalar(MAY_RECORD).bind(&installed.tables.aggregates).persistent(false);
-        let may_record = query.fetch_one(db).await.map_err(failed)?;
-        if installed.sequences.records_sources.set(may_record).is_ok() && !may_record {
-            sequences::warn_of_unrecorded_sources();
-        }
-        Ok(may_record)
-    }
-
     async fn advance_sequence(
         &self,
         db: &mut PgConnection,
@@ -86,8 +68,7 @@ impl SequenceStore for PgInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        let source = self.records_sources(db).await?.then_some(source);
-        self.advance_sequence(db, consumer, source, aggregate, sequence, anywhere).await
+        self.advance_sequence(db, consumer, Some(source), aggregate, sequence, anywhere).await
     }
 
     async fn sources_of(
@@ -96,16 +77,6 @@ impl SequenceStore for PgInbox {
         consumer: &ConsumerName,
         aggregate: &str,
     ) -> Result<Vec<String>, StoreError> {
-        if !self.records_sources(db).await? {
-            // A failed statement would abort the handler's transaction.
-            let table = &self.installation_on(db).await?.tables.aggregates;
-            let query = sqlx::query_scalar(MAY_READ).bind(table).persistent(false);
-            match query.fetch_one(&mut *db).await.map_err(failed)? {
-                None => return Ok(Vec::new()),
-                Some(false) => return Err(sequences::unknown_sources(table)),
-                Some(true) => {}
-            }
-        }
         let query = sqlx::query_scalar(self.installation_on(db).await?.sequences.sources.clone());
         query
             .bind(consumer.as_str())

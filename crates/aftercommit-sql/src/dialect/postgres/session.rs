@@ -249,6 +249,9 @@ impl Session for PgSession {
         }
     }
 
+    /// The server refuses a handler's COMMIT in a batch, so none can affect another message.
+    fn before_handler(&mut self, _: &MessageId) {}
+
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         const CALL: &str = "checking the transaction";
         self.phase.expect(&[Phase::Open], CALL)?;
@@ -371,12 +374,17 @@ impl Session for PgSession {
         if has_duplicate { self.confirm_duplicate("").await } else { Ok(()) }
     }
 
+    /// A conflict aborts the transaction, but does not roll it back.
+    fn had_conflict(&self) -> bool {
+        false
+    }
+
     async fn has_records(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        self.look_up(consumer, ids).await
+        self.find_records(consumer, ids).await
     }
 
     async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
@@ -444,8 +452,8 @@ impl Session for PgSession {
         self.expires_at
     }
 
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        Some(self)
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self
     }
 
     fn discard(mut self) {

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
+use aftercommit_inbox::admin::Role;
+use aftercommit_inbox::control::facts::Side;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use scopeguard::ScopeGuard;
@@ -23,10 +25,10 @@ use super::protocol::Protocol;
 use super::servers::{self, Servers, address};
 use super::session::PgSession;
 use super::time_settings::{TimeSettings, TimeSettingsCache};
-use super::{check, fault, migrate, pooler};
-use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
+use super::{access, check, fault, migrate, pooler};
+use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
 use crate::fault::classify_chain;
-use crate::server::{self, Feature};
+use crate::server;
 use crate::sharing::Sharing;
 use crate::url::PgUrl;
 
@@ -109,7 +111,8 @@ impl PgInbox {
     /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
     ///
     /// # Errors
-    /// [`Fault::Schema`] if the tables are newer than this release, [`Fault::Refused`] if the role may not create or
+    /// [`Fault::Schema`] if the tables are newer than this release or the role may not read their version,
+    /// [`Fault::Refused`] if the role may not create or
     /// alter them, or while a consumer or relay runs on an earlier version of them. [`Fault::Unavailable`] or
     /// [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
     ///
@@ -130,10 +133,9 @@ impl PgInbox {
         })
     }
 
-    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    /// For the CLI: the quoted name of `inbox_mirror`.
     #[doc(hidden)]
     pub async fn mirror_table(&self) -> Result<String, StoreError> {
-        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
         Ok(self.installation().await?.tables.fill("{mirror}"))
     }
 
@@ -146,11 +148,11 @@ impl PgInbox {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
-        let tables = &self.installation().await?.tables;
+        let installed = self.installation().await?;
         let mut conn = self.acquire().await?;
         let found = with_timeout(
             self.0.options.response_timeout(),
-            check::durability(&mut conn, &self.0.options, tables),
+            check::durability(&mut conn, &self.0.options, &installed),
         )
         .await;
         found.map_err(|source| fault::error(fault::of_statement(&source), "checking the settings", source))
@@ -270,11 +272,11 @@ impl PgInbox {
         Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol, time_settings, role))
     }
 
-    /// Checks the server's settings, the tables and the privileges that `feature` needs.
-    pub(super) async fn check_feature(&self, feature: Feature) -> Result<(), StoreError> {
+    /// Checks the server's settings, the tables and a worker's privileges.
+    pub(super) async fn check_worker(&self, side: Side) -> Result<(), StoreError> {
         let mut conn = closed_on_drop(self.acquire().await?);
         let installed = self.installation_on(&mut conn).await?;
-        let checking = check::run(&mut conn, &self.0.options, &installed.tables, feature);
+        let checking = check::run(&mut conn, &self.0.options, &installed, side);
         tokio::time::timeout(self.0.options.response_timeout(), checking).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, "timed out checking PostgreSQL's settings"))
         })?;
@@ -285,6 +287,17 @@ impl PgInbox {
             finding.filter(|_| is_first).inspect(|finding| tracing::warn!("{finding}"));
         }
         self.check_pooler(ScopeGuard::into_inner(conn)).await
+    }
+
+    async fn check_access(&self, role: Role) -> Result<(), StoreError> {
+        let mut conn = closed_on_drop(self.acquire().await?);
+        let installed = self.installation_on(&mut conn).await?;
+        let checking = access::check(&mut conn, &installed, role);
+        tokio::time::timeout(self.0.options.response_timeout(), checking)
+            .await
+            .unwrap_or_else(|_| Err(StoreError::new(Fault::Unavailable, "timed out checking the tables")))?;
+        drop(ScopeGuard::into_inner(conn));
+        Ok(())
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
@@ -364,7 +377,7 @@ pub(super) fn closed_on_drop(
     scopeguard::guard(conn, |conn| drop(conn.detach()))
 }
 
-impl_inbox_admin!(PgInbox, PgInbox::diagnose);
+impl_inbox_admin!(PgInbox, PgInbox::check_access, PgInbox::diagnose);
 
 impl aftercommit_outbox::HasOutbox for PgInbox {
     type Outbox = PgOutbox;
@@ -393,7 +406,7 @@ impl InboxStore for PgInbox {
 
     async fn check(&self) -> Result<(), StoreError> {
         self.time_settings().await?;
-        self.check_feature(Feature::Inbox).await
+        self.check_worker(Side::Inbox).await
     }
 
     async fn open(&self) -> Result<PgSession, StoreError> {
@@ -422,7 +435,7 @@ impl InboxStore for PgInbox {
         classify_chain(error, fault::of_returned)
     }
 
-    optional_stores!();
+    shared_stores!();
 
     fn wake_relays(&self) {
         self.0.sharing.wake_relays();

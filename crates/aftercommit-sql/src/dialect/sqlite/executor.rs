@@ -101,27 +101,14 @@ impl Database for SqliteInbox {
         &self.0.sharing
     }
 
-    async fn check_failure_tables(&self) -> Result<(), StoreError> {
-        self.require_tables(&["inbox_failures", "inbox_failure_keys"]).await
-    }
-
-    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
-        self.allows(table, &[]).await
-    }
-
-    async fn allows(&self, table: &str, _: &[&str]) -> Result<bool, StoreError> {
-        let found = super::migrate::exists(&mut *self.acquire().await?, &self.tables().fill(table)).await;
-        found.map_err(|source| self.error("checking the tables", source))
+    async fn check_as_worker(&self) -> Result<(), StoreError> {
+        aftercommit_inbox::InboxStore::check(self).await
     }
 
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
         fetch(&mut *self.acquire().await?, self.tables().fill(sql), values)
             .await
             .map_err(|source| self.error(call, source))
-    }
-
-    async fn check_admin_tables(&self) -> Result<(), StoreError> {
-        self.check_additions().await
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {

@@ -12,6 +12,7 @@ use super::session::SqliteSession;
 use super::standalone;
 use super::store::SqliteQuery;
 use crate::lease::{acquisitions, not_held};
+use crate::verifying;
 
 impl SqliteInbox {
     fn lease_query(&self, sql: &str, key: &LeaseKey, duration: Duration) -> SqliteQuery {
@@ -25,10 +26,6 @@ impl SqliteInbox {
 
 #[async_trait]
 impl LeaseStore for SqliteInbox {
-    async fn check_leases(&self) -> Result<(), StoreError> {
-        self.check_additions().await
-    }
-
     async fn acquire_leases(
         &self,
         session: &mut SqliteSession,
@@ -72,5 +69,40 @@ impl LeaseStore for SqliteInbox {
         }
         let rows = query(&self.leases().status).fetch_all(db).await.map_err(failed)?;
         Ok(Err(not_held(self.decode(CALL, &rows)?.pop().unwrap_or_default())))
+    }
+
+    async fn complete_leases(
+        &self,
+        db: &mut SqliteConnection,
+        keys: &[&LeaseKey],
+    ) -> Result<bool, StoreError> {
+        for key in keys {
+            if self.complete_lease(db, key).await?.is_err() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn verify_records(
+        &self,
+        session: &mut SqliteSession,
+        keys: &[&LeaseKey],
+    ) -> Result<Vec<bool>, StoreError> {
+        verifying::verify(session, keys).await
+    }
+
+    async fn sync_records(&self, session: &mut SqliteSession) -> Result<(), StoreError> {
+        verifying::sync_records(session).await
+    }
+
+    async fn replace_token(
+        &self,
+        session: &mut SqliteSession,
+        key: &LeaseKey,
+        token: &str,
+        duration: Duration,
+    ) -> Result<(), StoreError> {
+        verifying::replace_token(session, key, token, duration).await
     }
 }

@@ -17,7 +17,8 @@ use crate::migration::{
     heartbeats, if_not_exists, is_in_use, is_pending, log_migrated, migration, missing_table, refuse_running,
     require_current,
 };
-use crate::names::Tables;
+use crate::names::{Tables, prefixed_name};
+use crate::roles::refuse_missing;
 
 const MIGRATION: Migration = migration!("sqlite");
 
@@ -142,11 +143,12 @@ pub(super) async fn check(
     let found = version(conn, options).await.map_err(failed)?;
     let found = found.ok_or_else(|| with_path(file, &missing_table(&tables.versions)))?;
     require_current(found).map_err(|error| with_path(file, &error))?;
-    for table in [&tables.messages, &tables.attempts, &tables.events, &tables.sequences] {
-        if !exists(conn, table).await.map_err(failed)? {
-            return Err(with_path(file, &missing_table(table)));
-        }
-    }
+    let query = sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'table'");
+    let existing: Vec<String> = query.fetch_all(&mut *conn).await.map_err(failed)?;
+    let names = MIGRATION.tables().map(|table| prefixed_name(&options.prefix, table));
+    let missing: Vec<String> = names.filter(|name| !existing.contains(name)).collect();
+    let versions = prefixed_name(&options.prefix, "{versions}");
+    refuse_missing(&missing, &versions).map_err(|error| with_path(file, &error))?;
     // An unrelated table may have the same name. Without the expected key, duplicates would go undetected.
     for statement in [statements::CLAIM, &count_failure(&DIALECT, "?1, ?2, ?3"), ADVANCE] {
         let sql = format!("EXPLAIN {}", tables.fill(statement));
@@ -155,7 +157,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-pub(super) fn with_path(file: &Path, error: &StoreError) -> StoreError {
+fn with_path(file: &Path, error: &StoreError) -> StoreError {
     StoreError::new(error.fault(), format!("{}: {error}", file.display()))
 }
 
@@ -172,7 +174,7 @@ async fn version(
     sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(conn).await.map(Some)
 }
 
-pub(super) async fn exists(conn: &mut SqliteConnection, table: &str) -> Result<bool, sqlx::Error> {
+async fn exists(conn: &mut SqliteConnection, table: &str) -> Result<bool, sqlx::Error> {
     let sql = "SELECT count(*) > 0 FROM sqlite_schema WHERE type = 'table' AND name = ?1";
     sqlx::query_scalar(sql).bind(table.trim_matches('"')).fetch_one(conn).await
 }

@@ -6,15 +6,16 @@ mod claim_sql;
 mod row;
 mod statements;
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::handling::is_rebuilding;
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::routes::RouteStore;
+use aftercommit_outbox::routes::RouteRecord;
 use aftercommit_outbox::{
     Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
 };
@@ -32,10 +33,10 @@ use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability};
 use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
-use crate::outbox_poll;
-use crate::outbox_routes::{RouteOutbox, RouteTable};
+use crate::outbox_routes::RouteOutbox;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
+use crate::{outbox_backlog, outbox_poll, outbox_routes};
 use statements::Statements;
 
 /// A transactional outbox in an SQLite file. Cheap to clone.
@@ -254,11 +255,11 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        self.prune_before(None, age, limit).await
+        self.delete_published(None, age, limit).await
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        self.scheduler.backlog(&self.inbox).await
+        outbox_backlog::read(&self.inbox).await
     }
 
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
@@ -273,12 +274,50 @@ impl OutboxStore for SqliteOutbox {
         crate::facts::record_relay(&self.inbox, heartbeat).await
     }
 
-    async fn check_scheduled(&self) -> Result<(), StoreError> {
-        self.scheduler.check(&self.inbox).await
+    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
+        outbox_routes::now(self).await
     }
 
-    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
-        Some(Arc::new(RouteTable(Box::new(self.clone()))))
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
+        outbox_routes::read(self, route).await
+    }
+
+    async fn record_missing(
+        &self,
+        route: &Subscription,
+        since: Option<OffsetDateTime>,
+    ) -> Result<(), StoreError> {
+        outbox_routes::record_missing(self, route, since).await
+    }
+
+    async fn record_verified(
+        &self,
+        route: &Subscription,
+        time: OffsetDateTime,
+        version: Option<i64>,
+    ) -> Result<(), StoreError> {
+        outbox_routes::record_verified(self, route, time, version).await
+    }
+
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
+        outbox_routes::revoke_claims(self, grace).await
+    }
+
+    async fn republish(
+        &self,
+        published: RangeInclusive<OffsetDateTime>,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        outbox_routes::republish(self, published, limit).await
+    }
+
+    async fn prune_before(
+        &self,
+        time: OffsetDateTime,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        self.delete_published(Some(time), age, limit).await
     }
 }
 
@@ -292,7 +331,7 @@ impl RouteOutbox for SqliteOutbox {
         self.inbox.change(call, sql, Durability::Full).await.map(drop)
     }
 
-    async fn prune_before(
+    async fn delete_published(
         &self,
         time: Option<OffsetDateTime>,
         age: Duration,

@@ -3,16 +3,15 @@
 //! A prune walks the primary key, which is the table's physical order. It takes the write lock only for the ranges that have
 //! expired records.
 
-use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
 use async_trait::async_trait;
-use time::OffsetDateTime;
 
 use super::inbox::SqliteInbox;
 use super::standalone;
 use super::store::SqliteQuery;
-use crate::clock::Clock;
-use crate::retention;
+use crate::{progress, retention};
 
 /// The cutoff, in the format of the stored times.
 const CUTOFF: &str = "strftime('%Y-%m-%dT%H:%M:%fZ', $2)";
@@ -28,15 +27,21 @@ impl SqliteInbox {
 
 #[async_trait]
 impl RetentionStore for SqliteInbox {
-    async fn check_retention(&self) -> Result<(), StoreError> {
-        self.check_additions().await
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        progress::record(self, report).await
     }
 
-    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-        const CALL: &str = "updating the retention state";
-        let query = self.query(&retention::report(&Clock::SQLITE, report)).bind(report.consumer.as_str());
-        let rows = standalone::run(&mut self.open().await?, CALL, query).await?;
-        Ok(self.decode(CALL, &rows)?.into_iter().find_map(|(now,)| now))
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        progress::sources(self, consumer.as_str()).await
+    }
+
+    async fn forget_progress(
+        &self,
+        consumer: &ConsumerName,
+        broker: &str,
+        source: &str,
+    ) -> Result<(), StoreError> {
+        progress::forget(self, consumer, broker, source).await
     }
 
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {

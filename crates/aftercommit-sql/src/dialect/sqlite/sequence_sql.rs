@@ -1,7 +1,5 @@
 //! The SQL of sequence tracking.
 
-use std::sync::OnceLock;
-
 use sqlx::SqlStr;
 
 use super::options::SqliteInboxOptions;
@@ -12,7 +10,6 @@ pub(super) struct Statements {
     pub(super) last: SqlStr,
     pub(super) record_source: SqlStr,
     pub(super) sources: SqlStr,
-    pub(super) records_sources: OnceLock<bool>,
 }
 
 /// An event that arrives before its aggregate's first also inserts a row, which is rolled back with the failed attempt.
@@ -32,7 +29,6 @@ impl Statements {
             last: tables.sql(sequences::LAST),
             record_source: tables.sql(RECORD_SOURCE),
             sources: tables.sql(sequences::SOURCES),
-            records_sources: OnceLock::new(),
         }
     }
 }

@@ -6,25 +6,9 @@ use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use super::inbox::SqliteInbox;
-use super::migrate;
 use crate::sequences;
 
 const CALL: &str = "advancing a sequence";
-
-impl SqliteInbox {
-    async fn records_sources(&self, db: &mut SqliteConnection) -> Result<bool, StoreError> {
-        if let Some(known) = self.sequences().records_sources.get() {
-            return Ok(*known);
-        }
-        let exists = migrate::exists(db, &self.tables().aggregates)
-            .await
-            .map_err(|source| self.error(CALL, source))?;
-        if self.sequences().records_sources.set(exists).is_ok() && !exists {
-            sequences::warn_of_unrecorded_sources();
-        }
-        Ok(exists)
-    }
-}
 
 #[async_trait]
 impl SequenceStore for SqliteInbox {
@@ -61,7 +45,7 @@ impl SequenceStore for SqliteInbox {
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
         let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
-        if advance == Advance::Next && self.records_sources(db).await? {
+        if advance == Advance::Next {
             let query = sqlx::query(self.sequences().record_source.clone())
                 .bind(consumer.as_str())
                 .bind(aggregate)
@@ -77,9 +61,6 @@ impl SequenceStore for SqliteInbox {
         consumer: &ConsumerName,
         aggregate: &str,
     ) -> Result<Vec<String>, StoreError> {
-        if !self.records_sources(db).await? {
-            return Ok(Vec::new());
-        }
         let query =
             sqlx::query_scalar(self.sequences().sources.clone()).bind(consumer.as_str()).bind(aggregate);
         query.fetch_all(db).await.map_err(|source| self.error(CALL, source))

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::Counters;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -183,6 +183,18 @@ impl Session for SqliteSession {
         Ok(claimed)
     }
 
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.begin().await?;
+        self.claim(consumer, ids).await
+    }
+
+    /// A hook refuses a handler's COMMIT, so none can affect another message.
+    fn before_handler(&mut self, _: &MessageId) {}
+
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         const CALL: &str = "checking the transaction";
         self.finish_dropped(CALL, IN_TRANSACTION).await?;
@@ -284,6 +296,40 @@ impl Session for SqliteSession {
         self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
     }
 
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.prove(consumer, ids).await?;
+        self.commit().await
+    }
+
+    /// There is no round trip to save, and a claim would keep the write lock.
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        _: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        self.prove_and_commit(consumer, ids).await.map(|()| false)
+    }
+
+    /// The transaction holds the only write lock from its beginning.
+    fn had_conflict(&self) -> bool {
+        false
+    }
+
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let claimed = self.begin_and_claim(consumer, ids).await?;
+        self.rollback().await?;
+        Ok(claimed.into_iter().map(|is_new| !is_new).collect())
+    }
+
     async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
         counters::read(self, consumer, id).await
     }
@@ -341,8 +387,13 @@ impl Session for SqliteSession {
         counters::forget(self, consumer, ids).await
     }
 
-    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
-        Some(self)
+    fn failures(&mut self) -> &mut dyn FailureSession {
+        self
+    }
+
+    /// No server limits the lifetime of its connection.
+    fn expires_at(&self) -> Option<std::time::Instant> {
+        None
     }
 
     fn discard(mut self) {

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::sqlite::version_finding;
 use aftercommit_core::{BoxFuture, ConsumerName, Finding};
+use aftercommit_inbox::admin::Role;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -26,10 +27,9 @@ use super::statements::Statements;
 use super::transaction::SqliteWriteTransaction;
 use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
-use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
+use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
 use crate::fault::classify_chain;
 use crate::lease;
-use crate::migration::missing_table;
 use crate::names::Tables;
 use crate::sharing::Sharing;
 
@@ -143,10 +143,9 @@ impl SqliteInbox {
         })
     }
 
-    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    /// For the CLI: the quoted name of `inbox_mirror`.
     #[doc(hidden)]
     pub async fn mirror_table(&self) -> Result<String, StoreError> {
-        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
         Ok(self.tables().fill("{mirror}"))
     }
 
@@ -163,21 +162,9 @@ impl SqliteInbox {
         Ok(Vec::from_iter(version_finding(&version)))
     }
 
-    /// Fails if a table of lease mode or retention is missing.
-    pub(super) async fn check_additions(&self) -> Result<(), StoreError> {
-        self.require_tables(&["inbox_leases", "inbox_retention", "inbox_archive"]).await
-    }
-
-    /// Fails if one of these optional tables is missing.
-    pub(super) async fn require_tables(&self, tables: &[&str]) -> Result<(), StoreError> {
-        let mut conn = self.acquire().await?;
-        for table in tables {
-            let exists = migrate::exists(&mut conn, &self.tables().fill(&format!("{{prefix}}{table}"))).await;
-            if !exists.map_err(|source| self.error("checking the tables", source))? {
-                return Err(migrate::with_path(&self.0.file(), &missing_table(table)));
-            }
-        }
-        Ok(())
+    /// SQLite has no privileges.
+    async fn check_tables(&self, _: Role) -> Result<(), StoreError> {
+        migrate::check(&mut *self.acquire().await?, &self.0.file(), &self.0.options).await
     }
 
     /// Builds a query, filling in the table names.
@@ -277,7 +264,7 @@ impl SqliteInbox {
     }
 }
 
-impl_inbox_admin!(SqliteInbox, SqliteInbox::durability_findings);
+impl_inbox_admin!(SqliteInbox, SqliteInbox::check_tables, SqliteInbox::durability_findings);
 
 impl aftercommit_outbox::HasOutbox for SqliteInbox {
     type Outbox = SqliteOutbox;
@@ -323,7 +310,7 @@ impl InboxStore for SqliteInbox {
         classify_chain(error, fault::of_returned)
     }
 
-    optional_stores!();
+    shared_stores!();
 
     fn wake_relays(&self) {
         self.0.sharing.wake_relays();

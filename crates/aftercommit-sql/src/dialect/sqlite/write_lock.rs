@@ -5,19 +5,20 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 
 use tokio::sync::Mutex;
 
 /// Held for the whole of a transaction.
 pub(super) type WriteLock = Arc<Mutex<()>>;
 
-static FILES: LazyLock<std::sync::Mutex<HashMap<PathBuf, Weak<Mutex<()>>>>> = LazyLock::new(Default::default);
+static FILES: LazyLock<parking_lot::Mutex<HashMap<PathBuf, Weak<Mutex<()>>>>> =
+    LazyLock::new(Default::default);
 
 /// Returns the lock that all of this process's stores on `file` share.
 pub(super) fn write_lock(file: &Path) -> WriteLock {
     let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-    let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut files = FILES.lock();
     if let Some(write_lock) = files.get(&file).and_then(Weak::upgrade) {
         return write_lock;
     }

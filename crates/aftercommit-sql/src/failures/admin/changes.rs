@@ -31,7 +31,6 @@ pub(super) async fn apply(
     discard: &[i64],
 ) -> Result<Vec<i64>, StoreError> {
     const CALL: &str = "changing stored messages";
-    let has_leases = !discard.is_empty() && may_delete_leases(database).await?;
     let dialect = database.dialect();
     let mut db = database.executor().await?;
     let selected =
@@ -59,7 +58,7 @@ pub(super) async fn apply(
         sql.push(dialect.delete("{failures}", "PRIMARY", "id", ids.iter().map(i64::to_string)));
         for of in messages(dialect, &rows) {
             sql.push(delete_attempts(&of));
-            sql.extend(has_leases.then(|| delete_leases(dialect, &of)));
+            sql.push(delete_leases(dialect, &of));
         }
         changed.extend(ids);
     }
@@ -195,20 +194,12 @@ fn delete_leases(dialect: &Dialect, messages: &str) -> String {
     )
 }
 
-/// The role of a transactional consumer needs no access to the lease table.
-async fn may_delete_leases(database: &dyn Database) -> Result<bool, StoreError> {
-    database.allows("{leases}", &["SELECT", "DELETE"]).await
-}
-
 pub(super) async fn forget_leases(
     database: &dyn Database,
     consumer: &ConsumerName,
     ids: &[&MessageId],
 ) -> Result<(), StoreError> {
     const CALL: &str = "deleting the leases of discarded messages";
-    if !may_delete_leases(database).await? {
-        return Ok(());
-    }
     let dialect = database.dialect();
     let mut db = database.executor().await?;
     let messages = messages_of(dialect, consumer.as_str(), ids.iter().map(|id| id.as_str()));

@@ -149,7 +149,7 @@ async fn message_above_the_packet_limit_is_refused_by_name() {
 
         let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
         let record = Record::new(&scope, Arc::new(message(3 << 19)), None);
-        let full = store.failure_store().unwrap().enqueue(&scope, &[record]).await.unwrap_err();
+        let full = store.failure_store().enqueue(&scope, &[record]).await.unwrap_err();
         for (error, fault) in [(refused, Fault::Refused), (full, Fault::Full)] {
             assert!(
                 error.fault() == fault && error.to_string().contains("max_allowed_packet of 1048576"),

@@ -3,7 +3,7 @@
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
 use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Fault, Severity};
-use aftercommit_inbox::{InboxStore as _, LeaseStore as _};
+use aftercommit_inbox::InboxStore as _;
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 
@@ -14,7 +14,7 @@ on_both_servers!(
     interrupted_migration_can_be_run_again,
     application_table_is_not_mistaken_for_the_outbox,
     longest_prefix_works_in_a_new_database,
-    missing_privilege_is_named_with_its_grant,
+    user_with_an_escaped_password_works_after_the_printed_grant,
     non_transactional_table_of_the_application_is_reported,
 );
 
@@ -53,29 +53,21 @@ async fn longest_prefix_works_in_a_new_database(sandbox: &Sandbox) {
     sandbox.execute("DROP DATABASE {s}_new").await.unwrap();
 }
 
-async fn missing_privilege_is_named_with_its_grant(sandbox: &Sandbox) {
+async fn user_with_an_escaped_password_works_after_the_printed_grant(sandbox: &Sandbox) {
     migrated(sandbox).await;
     let create = "DROP USER IF EXISTS {s}; CREATE USER {s} IDENTIFIED BY 'p@ss'; GRANT SELECT ON {s}.inbox_schema_versions TO {s}; \
         GRANT SELECT, INSERT, DELETE ON {s}.inbox_messages TO {s}";
     sandbox.execute(create).await.unwrap();
     let (name, server) = (sandbox.schema(), sandbox.server());
-    let store = MySqlInbox::connect(&format!(
-        "mysql://{name}:p%40ss@{}:{}/{name}",
-        server.get_host(),
-        server.get_port()
-    ))
-    .await
-    .unwrap();
-    for table in ["inbox_messages", "inbox_attempts"] {
-        let error = store.check().await.unwrap_err();
-        let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON `{name}`.`{table}` TO `{name}`@`%`");
-        assert!(error.fault() == Fault::Schema && error.to_string().ends_with(&grant), "{error}");
-        sandbox.execute(&grant).await.unwrap();
-    }
+    let url = format!("mysql://{name}:p%40ss@{}:{}/{name}", server.get_host(), server.get_port());
+    let error = MySqlInbox::connect(&url).await.unwrap().check().await.unwrap_err();
+    let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON `{name}`.* TO `{name}`@`%`");
+    assert!(error.fault() == Fault::Schema && error.to_string().ends_with(&grant), "{error}");
+    sandbox.execute(&grant).await.unwrap();
+    let store = MySqlInbox::connect(&url).await.unwrap();
     store.migrate().await.unwrap();
     store.check().await.unwrap();
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
-    assert_eq!(store.check_leases().await.unwrap_err().fault(), Fault::Schema);
     sandbox.execute("DROP USER {s}").await.unwrap();
 }
 

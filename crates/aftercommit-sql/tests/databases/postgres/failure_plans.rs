@@ -23,7 +23,7 @@ async fn lease_beside_an_open_snapshot_reads_the_handled_rows_of_its_key_once() 
     let sandbox = shared_sandbox().await;
     let (store, scope) =
         (store(&sandbox, sandbox.options()).await, Scope::of(&orders(hourly().blocking_keys())));
-    let (table, mut report) = (store.failure_store().unwrap(), sandbox.server().connect().await.unwrap());
+    let (table, mut report) = (store.failure_store(), sandbox.server().connect().await.unwrap());
     sqlx::raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut report).await.unwrap();
     let messages = (0..400).flat_map(|n| ["a", "b", "c", "d"].map(|key| message(key, n)));
     let records = messages.map(|it| Record::new(&scope, Arc::new(it.clone()), it.resolved_id()));
@@ -70,14 +70,14 @@ async fn blocked_messages_are_counted_with_a_few_lookups_for_each_key() {
     let scope = Scope::of(&orders(hourly().blocking_keys()));
     let messages = (0..4).flat_map(|n| (0..KEYS).map(move |key| message(&format!("k{key}"), n)));
     let records = messages.map(|it| Record::new(&scope, Arc::new(it.clone()), it.resolved_id()));
-    store.failure_store().unwrap().enqueue(&scope, &Vec::from_iter(records)).await.unwrap();
+    store.failure_store().enqueue(&scope, &Vec::from_iter(records)).await.unwrap();
     let fail_first = format!(
         "UPDATE {}.inbox_failures SET state = 'retrying' WHERE message_id LIKE '%-0'",
         sandbox.schema()
     );
     sqlx::raw_sql(sqlx::AssertSqlSafe(fail_first)).execute(store.pool()).await.unwrap();
 
-    let backlogs = store.consumer_control().unwrap().facts().unwrap().backlogs().await.unwrap();
+    let backlogs = store.consumer_control().backlogs().await.unwrap();
     assert_eq!(backlogs.blocked.unwrap()[0].messages, 3 * KEYS.unsigned_abs());
     store.pool().close().await;
     let mut report = sandbox.server().connect().await.unwrap();

@@ -61,10 +61,10 @@ async fn new_tables_are_closed_and_existing_grants_are_reported_with_their_fix()
         );
         assert_eq!(grant_findings(&store).await, []);
 
-        // An upgrade that adds a table.
+        // A migration that adds a table.
         node.sql(&format!(
             "GRANT SELECT ON {schema}.inbox_failures TO anon; GRANT INSERT (payload) ON {schema}.outbox_events TO authenticated; \
-             DROP TABLE {schema}.inbox_losses"
+             DROP TABLE {schema}.inbox_losses; DELETE FROM {schema}.inbox_schema_versions"
         ))
         .unwrap();
         let store = migrate().await;

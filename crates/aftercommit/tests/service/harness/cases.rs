@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit::FailureClass::{Poison, Transient};
 use aftercommit::core::{BoxError, EventType};
-use aftercommit::inbox::{InboxStore, LeaseStore, RetentionStore, json};
+use aftercommit::inbox::{InboxStore, LeaseStore, json};
 use aftercommit::outbox::{Event, HasOutbox, OutboxAdmin, OutboxStore};
 use aftercommit::testing::Outcome::{Applied, DeadLetter, Duplicate, Early, Rejected, Retry, Waiting};
 use aftercommit::testing::TestService;
@@ -21,7 +21,6 @@ pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
 pub(crate) trait Store:
     LeaseStore
-    + RetentionStore
     + SequenceStore
     + Clone
     + HasOutbox<Outbox: OutboxAdmin + OutboxStore<Connection = <Self as InboxStore>::Connection>>

@@ -87,11 +87,10 @@ impl PrivateDatabase {
     }
 
     pub(super) fn control(&self) -> Arc<dyn ConsumerControl> {
-        let control = match self {
+        match self {
             Self::Postgres { schema, .. } => schema.inbox().consumer_control(),
             Self::MySql { pool, .. } => MySqlInbox::new(pool.clone()).consumer_control(),
-        };
-        control.expect("a store that can pause consumers")
+        }
     }
 
     /// Kills the server with SIGKILL.

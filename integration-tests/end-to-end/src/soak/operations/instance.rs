@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, ConsumerError, Handled, Health, InboxStore, RetentionStore, typed};
+use aftercommit_inbox::{Consumer, ConsumerError, Handled, Health, InboxStore, typed};
 use aftercommit_sql::{MySqlInbox, PgInbox};
 use sqlx::mysql::MySqlPool;
 
@@ -75,7 +75,7 @@ pub(crate) async fn main(args: &[String]) -> ExitCode {
     }
 }
 
-async fn consume<S: InboxStore<Connection: Statements> + RetentionStore>(
+async fn consume<S: InboxStore<Connection: Statements>>(
     store: impl Fn() -> S,
     stores_failures: bool,
     url: &str,

@@ -33,7 +33,7 @@ async fn move_to(new: &str) {
     shop.expect_progress().await;
     shop.run("INSERT INTO broken VALUES (0, true), (1, false)").await;
     shop.until("array_agg(DISTINCT state) = '{dead,retrying,waiting}' FROM inbox_failures").await;
-    let control = shop.store.consumer_control().unwrap();
+    let control = shop.store.consumer_control();
     let consumer = ConsumerName::new("shipping").unwrap();
     control.pause(&consumer, "a backlog").await.unwrap();
     shop.until("count(*) >= 200 FROM aftercommit_queue_messages").await;
@@ -81,7 +81,7 @@ async fn move_to(new: &str) {
         instance.stop().await;
     }
     let last = Instance::start(shop.service(new).await).await;
-    let overtaken = shop.store.failure_admin().unwrap().overtaken(&Query::default(), 9).await.unwrap();
+    let overtaken = shop.store.failure_admin().overtaken(&Query::default(), 9).await.unwrap();
     assert!(overtaken.is_empty(), "the dead letter has blocked its key throughout: {overtaken:?}");
     shop.run("DELETE FROM broken").await;
     StoredFailures::new(&shop.store)
@@ -241,7 +241,7 @@ async fn move_without_a_service_leaves_the_record_of_the_new_source() {
     let has_left = timeout(TIMEOUT, change.run(Some(draining), std::future::pending(), || ())).await;
     assert!(has_left.unwrap().unwrap());
 
-    let records = shop.store.consumer_control().unwrap().deployments().unwrap().all().await.unwrap();
+    let records = shop.store.consumer_control().deployments().await.unwrap();
     let moved = records.iter().find(|record| record.broker == "rabbitmq");
     assert!(moved.is_some_and(|record| record.has_read(&orders[0].source)), "{records:?}");
     let moved = Instance::start(shop.service(&url).await.previous_broker(&shop.url)).await;

@@ -5,9 +5,9 @@
 //! number, the outbox starts no further such commit until those have ended.
 
 use std::error::Error as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::{Fault, StoreError};
+use parking_lot::{Mutex, MutexGuard};
 use sqlx::Row as _;
 use sqlx::mysql::MySqlRow;
 
@@ -26,7 +26,7 @@ pub(super) struct WaitingCommits(Mutex<Vec<u64>>);
 
 impl WaitingCommits {
     fn tags(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

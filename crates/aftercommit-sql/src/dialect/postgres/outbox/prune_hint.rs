@@ -4,9 +4,9 @@
 //! oldest event would reread all of those entries, so a batch resumes after the previous one. A periodic full scan
 //! picks up rows that were skipped because they were locked.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 /// Long, because pruning is not urgent.
@@ -27,7 +27,7 @@ struct State {
 impl PruneHint {
     /// Returns the publication time to resume from, or `None` for a full scan.
     pub(super) fn since(&self, now: Instant) -> Option<OffsetDateTime> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         if state
             .full_scan
             .is_none_or(|full_scan| now.saturating_duration_since(full_scan) >= FULL_SCAN_INTERVAL)
@@ -38,7 +38,7 @@ impl PruneHint {
     }
 
     pub(super) fn record(&self, last: Option<OffsetDateTime>) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         state.last = state.last.max(last);
     }
 }

@@ -1,6 +1,6 @@
 //! The broker's handle.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aftercommit_core::handover::Handover;
@@ -11,6 +11,7 @@ use aftercommit_core::{
 use aftercommit_queue::topology::{findings, missing};
 use aftercommit_queue::{Mode, QueuePublisher, QueueSource, Settings};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 
 use super::client::Client;
 use super::handover::{CLOSED, REOPEN, Registration};
@@ -18,7 +19,6 @@ use super::publisher::BatchWriter;
 use super::schema::State;
 use super::source::TableQueue;
 use super::{Config, PRODUCT, error, handover, schema, topology};
-use crate::sharing::lock;
 
 /// A [`Broker`] in PostgreSQL. Clones share their connections.
 #[derive(Clone)]
@@ -99,7 +99,7 @@ impl PgQueue {
 
     async fn state(&self) -> Result<Option<State>, BrokerError> {
         let state = self.checked(schema::state(self.client()).await)?;
-        *lock(&self.0.id) = state.as_ref().map(|state| state.id.clone());
+        *self.0.id.lock() = state.as_ref().map(|state| state.id.clone());
         Ok(state)
     }
 
@@ -130,7 +130,7 @@ impl Broker for PgQueue {
     }
 
     fn identity(&self) -> BrokerIdentity {
-        let id = lock(&self.0.id).clone();
+        let id = self.0.id.lock().clone();
         BrokerIdentity::new(PRODUCT, std::iter::once(self.client().address()).chain(id).collect())
     }
 

@@ -1,13 +1,14 @@
 //! One source's access to its queue.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Message, StoreError, message};
 use aftercommit_queue::{Claim, Claimed, Lease, Poll, QueueStorage};
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use sqlx::postgres::PgRow;
 use sqlx::{FromRow, Row as _};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use super::client::{Client, Decoded};
 use super::error::unless_unmigrated;
 use super::{PRODUCT, claim, topology};
-use crate::sharing::lock;
 
 /// While notifications arrive, a poll finds only expired leases and delays.
 const POLL_WHILE_LISTENING: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ impl TableQueue {
     pub(super) async fn has_ready(&self) -> Result<Option<bool>, StoreError> {
         let rows = self.client.read("polling a queue", &claim::has_ready(&self.name)).await;
         let found = unless_unmigrated(rows).map(|mut rows| rows.pop().map(|(has_ready,)| has_ready));
-        lock(&self.state).seen_at = matches!(found, Ok(Some(_))).then(Instant::now);
+        self.state.lock().seen_at = matches!(found, Ok(Some(_))).then(Instant::now);
         found
     }
 
@@ -108,12 +108,12 @@ impl TableQueue {
     }
 
     async fn claim(&self, request: &Claim) -> Result<Vec<Claimed>, StoreError> {
-        let advances_head = lock(&self.state).claimed_since_head >= MESSAGES_PER_HEAD;
+        let advances_head = self.state.lock().claimed_since_head >= MESSAGES_PER_HEAD;
         let head = if advances_head { claim::advance_head(&self.name) + "; " } else { String::new() };
         let mut rows: Vec<Contents> =
             self.write("claiming messages", &(head + &claim::claim(&self.name, request))).await?;
         {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.has_backlog = rows.len() == request.limit;
             state.claimed_since_head = rows.len() + if advances_head { 0 } else { state.claimed_since_head };
         }
@@ -184,7 +184,7 @@ impl QueueStorage for TableQueue {
 
     async fn poll(&self, claim: Claim) -> Poll {
         let expects_messages = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let is_woken = state.wake_ups.borrow_and_update().has_changed();
             std::mem::take(&mut state.has_backlog) || is_woken
         };
@@ -225,7 +225,7 @@ impl QueueStorage for TableQueue {
     }
 
     async fn check(&self) -> Result<bool, BoxError> {
-        let is_recent = lock(&self.state).seen_at.is_some_and(|at| at.elapsed() < CHECK_INTERVAL);
+        let is_recent = self.state.lock().seen_at.is_some_and(|at| at.elapsed() < CHECK_INTERVAL);
         Ok(is_recent || self.has_ready().await?.is_some())
     }
 

@@ -8,7 +8,7 @@ use crate::dialect::postgres::standalone;
 use crate::session::claim_results;
 
 impl PgSession {
-    pub(super) async fn look_up(
+    pub(super) async fn find_records(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],

@@ -1,0 +1,149 @@
+//! Checks the tables' version, their existence and a [role](crate::roles)'s privileges on them.
+
+use aftercommit_inbox::admin::Role;
+use aftercommit_inbox::{Fault, StoreError};
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::PgConnection;
+
+use super::fault;
+use super::installation::Installation;
+use super::migrate::{MIGRATION, read_version};
+use super::syntax::DIALECT;
+use crate::executor::{Row, list};
+use crate::migration::{missing_table, require_current};
+use crate::names::prefixed_name;
+use crate::roles::{READ_WRITE, missing_privileges, privilege_list, privileges, refuse_missing};
+
+const CALL: &str = "checking the tables";
+
+/// Whether the policies of table `c` let the role read every row. Only the constant `true` is known to.
+const ALLOWS_ALL_ROWS: &str = "SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
+    FROM (SELECT polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) AS is_true FROM pg_policy \
+    WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND EXISTS (SELECT FROM unnest(polroles) AS r (id) \
+    WHERE CASE WHEN id = 0 THEN true ELSE pg_has_role(id, 'USAGE') END)) AS p";
+
+/// What the catalog shows of one table, for the connection's role.
+pub(super) struct Table {
+    pub(super) placeholder: &'static str,
+    /// Qualified, and quoted where needed, as are `schema` and `user`.
+    pub(super) name: String,
+    pub(super) is_unlogged: bool,
+    schema: String,
+    user: String,
+    exists: bool,
+    may_use_schema: bool,
+    may_hide_rows: bool,
+    granted: Vec<&'static str>,
+}
+
+impl Table {
+    fn lacking(&self, role: Role) -> Vec<&'static str> {
+        let needed = privileges(role, self.placeholder).iter().copied();
+        needed.filter(|privilege| self.exists && !self.granted.contains(privilege)).collect()
+    }
+}
+
+/// A query for the [`Table`] of each placeholder. Unlike a cast to `regclass`, it needs no privilege on the schema.
+pub(super) fn query(installed: &Installation, placeholders: &[&str]) -> String {
+    let schema = (DIALECT.text)(&installed.schema);
+    let names =
+        list(placeholders.iter().map(|table| (DIALECT.text)(&prefixed_name(&installed.prefix, table))));
+    let granted =
+        list(READ_WRITE.iter().map(|privilege| format!("has_table_privilege(c.oid, '{privilege}')")));
+    format!(
+        "SELECT quote_ident({schema}), quote_ident(t.name), quote_ident(current_user), c.oid IS NOT NULL, c.relpersistence <> 'p', \
+         has_schema_privilege(n.oid, 'USAGE'), CASE WHEN row_security_active(c.oid) THEN NOT ({ALLOWS_ALL_ROWS}) END, {granted} \
+         FROM unnest(ARRAY[{names}]) WITH ORDINALITY AS t (name, number) LEFT JOIN pg_namespace AS n ON n.nspname = ({schema})::name \
+         LEFT JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = t.name::name ORDER BY t.number"
+    )
+}
+
+pub(super) fn decode(placeholders: &[&'static str], rows: &[Row]) -> Vec<Table> {
+    const FIRST_PRIVILEGE: usize = 7;
+    let table = |(placeholder, row): (&&'static str, &Row)| {
+        let granted = (FIRST_PRIVILEGE..).zip(READ_WRITE).filter(|(column, _)| row.is_true(*column));
+        Table {
+            placeholder,
+            name: format!("{}.{}", row.string(0), row.string(1)),
+            schema: row.string(0),
+            user: row.string(2),
+            exists: row.is_true(3),
+            is_unlogged: row.is_true(4),
+            may_use_schema: row.is_true(5),
+            may_hide_rows: row.is_true(6),
+            granted: granted.map(|(_, privilege)| *privilege).collect(),
+        }
+    };
+    placeholders.iter().zip(rows).map(table).collect()
+}
+
+/// Reads all tables, in one request.
+pub(super) async fn read(
+    conn: &mut PgConnection,
+    installed: &Installation,
+) -> Result<Vec<Table>, sqlx::Error> {
+    let placeholders: Vec<&str> = MIGRATION.tables().collect();
+    let rows = sqlx::raw_sql(AssertSqlSafe(query(installed, &placeholders))).fetch_all(conn).await?;
+    Ok(decode(&placeholders, &Row::decode_all(rows)?))
+}
+
+/// Returns the tables if the role may start on them.
+pub(super) async fn check(
+    conn: &mut PgConnection,
+    installed: &Installation,
+    role: Role,
+) -> Result<Vec<Table>, StoreError> {
+    let failed = |source| fault::error(fault::of_statement(&source), CALL, source);
+    let tables = read(conn, installed).await.map_err(failed)?;
+    let versions = tables.iter().find(|table| table.placeholder == "{versions}" && table.exists);
+    let versions = versions.ok_or_else(|| missing_table(&installed.tables.versions))?;
+    // Without the version, it is unknown which tables should exist.
+    if versions.may_use_schema && versions.lacking(role).is_empty() {
+        refuse_hidden_rows(std::slice::from_ref(versions))?;
+        require_current(read_version(conn, &installed.tables).await.map_err(failed)?)?;
+        let missing: Vec<String> =
+            tables.iter().filter(|table| !table.exists).map(|table| table.name.clone()).collect();
+        refuse_missing(&missing, &versions.name)?;
+    }
+    if let Some(grant) = grant(&tables, versions, role) {
+        return Err(missing_privileges(role, &grant));
+    }
+    // A worker checks for hidden rows only where they could cause a message to be handled twice.
+    if role != Role::Worker {
+        refuse_hidden_rows(&tables)?;
+    }
+    Ok(tables)
+}
+
+/// The statement that provides what the role lacks, if anything.
+fn grant(tables: &[Table], versions: &Table, role: Role) -> Option<String> {
+    let Table { schema, user, may_use_schema, .. } = versions;
+    let mut statements = Vec::new();
+    if !may_use_schema {
+        statements.push(format!("GRANT USAGE ON SCHEMA {schema} TO {user}"));
+    }
+    let incomplete: Vec<&Table> = tables.iter().filter(|table| !table.lacking(role).is_empty()).collect();
+    if !incomplete.is_empty() {
+        let lacking: Vec<&str> = incomplete.iter().flat_map(|table| table.lacking(role)).collect();
+        let names = list(incomplete.iter().map(|table| &table.name));
+        statements.push(format!("GRANT {} ON {names} TO {user}", privilege_list(&lacking)));
+    }
+    (!statements.is_empty()).then(|| statements.join("; "))
+}
+
+pub(super) fn refuse_hidden_rows(tables: &[Table]) -> Result<(), StoreError> {
+    let hiding: Vec<&Table> = tables.iter().filter(|table| table.may_hide_rows).collect();
+    if hiding.is_empty() {
+        return Ok(());
+    }
+    let policy = |Table { name, user, .. }: &&Table| {
+        format!("CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {user} USING (true)")
+    };
+    let policies: Vec<String> = hiding.iter().map(policy).collect();
+    let what = format!(
+        "row-level security may hide rows of {} from the role; give it BYPASSRLS, or run {}",
+        list(hiding.iter().map(|table| &table.name)),
+        policies.join("; ")
+    );
+    Err(StoreError::new(Fault::Schema, what))
+}
