@@ -148,7 +148,7 @@ pub(crate) fn refuse_running(found: i32, instances: &[String]) -> Result<(), Sto
     }
     let what = format!(
         "the inbox and outbox tables cannot be upgraded from version {found} to {VERSION} while consumers or relays of an earlier \
-         release are running ({}); stop all of them and try again; one that was killed counts as running for {} s, and producers \
+         release are running (processes: {}); stop all of them and try again; one that was killed counts as running for {} s, and producers \
          can keep running",
         inert(&listed),
         Instance::UNRESPONSIVE_AFTER.as_secs()
@@ -221,7 +221,7 @@ mod tests {
         refuse_running(3, &[]).unwrap();
         let mut instances = vec!["web:1:a".to_owned(), "web:1:b".to_owned()];
         let error = refuse_running(3, &instances).unwrap_err().to_string();
-        assert!(error.contains("running (web:1);"), "{error}");
+        assert!(error.contains("running (processes: web:1);"), "{error}");
         instances.extend((2..=7).map(|pid| format!("web:{pid}:a")));
         let error = refuse_running(3, &instances).unwrap_err().to_string();
         assert!(error.contains("web:5 and 2 more);"), "{error}");

@@ -19,7 +19,7 @@ async fn expect_postponed_events_are_skipped<S: SqlStore>(database: &Database<S>
     assert_eq!(claim(outbox, 10).await, ["a2", "a4"]);
 }
 
-async fn expect_only_insertion_order_without_the_index<S: SqlStore>(
+async fn expect_order_once_the_index_is_migrated<S: SqlStore>(
     database: &Database<S>,
     outbox: &impl OutboxStore,
 ) {
@@ -29,9 +29,6 @@ async fn expect_only_insertion_order_without_the_index<S: SqlStore>(
         .await;
     outbox.check().await.unwrap();
     assert_eq!([claim(outbox, 1).await, claim(outbox, 1).await], [["b1"], ["b2"]]);
-}
-
-async fn expect_order_after_a_migration<S: SqlStore>(database: &Database<S>, outbox: &impl OutboxStore) {
     database.sandbox.migrate(&database.store).await.unwrap();
     assert_eq!(claim(outbox, 1).await, [""; 0]);
 }
@@ -40,9 +37,7 @@ async fn expect_order_after_a_migration<S: SqlStore>(database: &Database<S>, out
 async fn unsequenced_events_keep_insertion_order_on_postgres() {
     let database = Database::postgres().await;
     expect_postponed_events_are_skipped(&database, &database.store.outbox()).await;
-    let outbox = database.store.outbox();
-    expect_only_insertion_order_without_the_index(&database, &outbox).await;
-    expect_order_after_a_migration(&database, &outbox).await;
+    expect_order_once_the_index_is_migrated(&database, &database.store.outbox()).await;
     database.remove().await;
 }
 
@@ -57,11 +52,7 @@ async fn unsequenced_events_keep_insertion_order_on_mysql() {
 async fn unsequenced_events_keep_insertion_order_on_sqlite() {
     let database = Database::sqlite().await;
     expect_postponed_events_are_skipped(&database, &database.store.outbox()).await;
-    let outbox = database.store.outbox();
-    expect_only_insertion_order_without_the_index(&database, &outbox).await;
-    // Only PostgreSQL can skip the index in a migration, and builds it in a later one.
-    database.store.execute("DELETE FROM {s}.inbox_schema_versions").await;
-    expect_order_after_a_migration(&database, &outbox).await;
+    expect_order_once_the_index_is_migrated(&database, &database.store.outbox()).await;
     database.remove().await;
 }
 

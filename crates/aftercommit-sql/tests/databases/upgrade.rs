@@ -134,12 +134,12 @@ async fn running_consumer_or_relay_refuses_the_upgrade<S: Catalog>(database: &Da
     let start_relay = "INSERT INTO {s}.outbox_relays VALUES ('web:8:a', '{}', false, NOW, NOW)";
     let stop_relay = "UPDATE {s}.outbox_relays SET has_stopped = true";
     for (start, process, end) in
-        [(start_consumer, "(web:7)", kill_consumer.as_str()), (start_relay, "(web:8)", stop_relay)]
+        [(start_consumer, "web:7", kill_consumer.as_str()), (start_relay, "web:8", stop_relay)]
     {
         store.execute(&start.replace("NOW", &now::<S>())).await;
         let error = store.apply_migrations().await.unwrap_err();
         assert_eq!(error.fault(), Fault::Refused);
-        assert!(error.to_string().contains(&format!("running {process}; stop all of them")), "{error}");
+        assert!(error.to_string().contains(&format!("(processes: {process}); stop all of them")), "{error}");
 
         let refused = run_scripts(&mut store.migrator_connection().await, &[&store.script("").await]).await;
         let error = refused.unwrap_err().to_string();
@@ -204,6 +204,7 @@ async fn upgrade_is_interrupted_after_every_statement(database: Database<MySqlIn
     let new = store.definitions().await;
     downgrade(store).await;
     insert_marks(store).await;
+    store.execute("ALTER TABLE {s}.inbox_messages COMMENT = 'edited by an administrator'").await;
     let script = store.script("").await;
     let upgrade = &script[script.find("-- An unknown column").unwrap()..];
     let mut conn = store.migrator_connection().await;
@@ -213,6 +214,7 @@ async fn upgrade_is_interrupted_after_every_statement(database: Database<MySqlIn
         assert_eq!(store.check().await.unwrap_err().fault(), Fault::Schema);
     }
     store.migrate().await.unwrap();
+    store.execute("ALTER TABLE {s}.inbox_messages COMMENT = 'aftercommit'").await;
     assert_marks_are_columns(store).await;
     assert_eq!(store.definitions().await, new);
     database.remove().await;

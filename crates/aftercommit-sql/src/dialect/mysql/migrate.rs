@@ -166,7 +166,10 @@ impl Migrator<'_> {
 
     async fn migrate(&mut self, found: i32) -> Result<(), StoreError> {
         let existing = self.run(&comments(self.shared, MIGRATION.tables())).await?;
-        if let Some(foreign) = existing.iter().find(|row| row.text(1) != Some(COMMENT)) {
+        // A recorded version shows that the tables are ours, whatever their comments have become.
+        if found == 0
+            && let Some(foreign) = existing.iter().find(|row| row.text(1) != Some(COMMENT))
+        {
             let what = format!(
                 "migrating failed: the application has a table named {}; set a table prefix or another schema",
                 foreign.string(0)

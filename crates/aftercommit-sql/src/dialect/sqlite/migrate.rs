@@ -74,7 +74,11 @@ pub(super) async fn is_current(
     conn: &mut SqliteConnection,
     options: &SqliteInboxOptions,
 ) -> Result<bool, sqlx::Error> {
-    Ok(version(conn, options).await? == Some(VERSION))
+    if version(conn, options).await? != Some(VERSION) {
+        return Ok(false);
+    }
+    let has_index = "SELECT count(*) > 0 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'";
+    sqlx::query_scalar(options.tables().sql(has_index)).fetch_one(conn).await
 }
 
 /// Runs in one transaction, whose write lock excludes other instances.
@@ -88,6 +92,8 @@ pub(super) async fn run(
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
     let found = version(&mut transaction, options).await.map_err(failed)?.unwrap_or(0);
     if !is_pending(found).map_err(|error| with_path(file, &error))? {
+        // Without this index, events that have no sequence are not kept in order.
+        sqlx::raw_sql(tables.sql(UNSEQUENCED_INDEX)).execute(&mut *transaction).await.map_err(failed)?;
         return transaction.commit().await.map_err(failed);
     }
     if found == HEARTBEATS_SINCE {
