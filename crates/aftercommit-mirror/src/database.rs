@@ -15,7 +15,7 @@ use crate::check::{check, converter_warning, scope};
 use crate::dry_run::{self, Step};
 use crate::handler::MirrorHandler;
 use crate::maintenance::Maintenance;
-use crate::records::{Record, Scope};
+use crate::records::Record;
 use crate::table::Table;
 use crate::target::reader::Reader;
 use crate::translate::Translator;
@@ -104,9 +104,7 @@ pub(crate) type Steps<'a> = &'a mut (dyn FnMut(Step) + Send);
 trait AnyStore: Reader {
     async fn check(&self, mirror: &Mirror) -> Result<Table, CommandError>;
 
-    async fn scope(&self, subscription: &Subscription) -> Option<Scope>;
-
-    async fn records(&self, scope: &Scope, prefix: &str) -> Vec<Record>;
+    async fn records(&self, subscription: &Subscription, prefix: &str) -> Result<Vec<Record>, CommandError>;
 
     async fn dry_run(
         &self,
@@ -123,12 +121,11 @@ impl<S: MirrorStore + Reader> AnyStore for S {
         check(self, mirror).await
     }
 
-    async fn scope(&self, subscription: &Subscription) -> Option<Scope> {
-        scope(self, subscription).await.ok()
-    }
-
-    async fn records(&self, scope: &Scope, prefix: &str) -> Vec<Record> {
-        self.list(scope, prefix).await.unwrap_or_default()
+    async fn records(&self, subscription: &Subscription, prefix: &str) -> Result<Vec<Record>, CommandError> {
+        let scope = scope(self, subscription).await?;
+        self.list(&scope, prefix)
+            .await
+            .map_err(CommandError::context("failed to read the table inbox_mirror"))
     }
 
     async fn dry_run(
@@ -177,14 +174,13 @@ impl Database {
         self.0.dry_run(mirror, decoder, samples, steps).await
     }
 
-    /// `None` while the database is unavailable.
-    pub(crate) async fn scope(&self, subscription: &Subscription) -> Option<Scope> {
-        self.0.scope(subscription).await
-    }
-
-    /// The records with this prefix; none if they cannot be read.
-    pub(crate) async fn records(&self, scope: &Scope, prefix: &str) -> Vec<Record> {
-        self.0.records(scope, prefix).await
+    /// The mirror's records with this prefix.
+    pub(crate) async fn records(
+        &self,
+        subscription: &Subscription,
+        prefix: &str,
+    ) -> Result<Vec<Record>, CommandError> {
+        self.0.records(subscription, prefix).await
     }
 
     pub(crate) fn reader(&self) -> Arc<dyn Reader> {

@@ -77,11 +77,8 @@ impl<'a> Pair<'a> {
             )
         };
         let copy = databases.copy.reader().locate(&mirror.table).await.map_err(failed("the copy"))?;
-        let scope = databases.copy.scope(subscription).await;
-        let source = match &scope {
-            Some(scope) => databases.copy.records(scope, SOURCE).await,
-            None => Vec::new(),
-        };
+        // A mirror is checked before its first start creates the tables.
+        let source = databases.copy.records(subscription, SOURCE).await.unwrap_or_default();
         let recorded = source.iter().find_map(|it| parse::<Source>(it).ok()?).unwrap_or_default().original;
         let kind = databases.original.kind;
         let names = match (table, &recorded.table) {

@@ -18,7 +18,6 @@ use super::{COPY, ORIGINAL, Side, Tables, read_failed};
 use crate::Database;
 use crate::change::Key;
 use crate::history::Progress;
-use crate::records::Scope;
 use crate::state::{PARTITION, Partition, parse};
 use crate::target::reader::{Cells, TextRow};
 
@@ -83,7 +82,6 @@ pub(super) struct Recheck<'a> {
     copy: &'a Database,
     subscription: &'a Subscription,
     /// Looked up again while it is unknown, because the lookup may have failed.
-    scope: Option<Scope>,
     wait: Duration,
     outcome: Outcome,
     suspects: Vec<Suspect>,
@@ -108,7 +106,6 @@ impl<'a> Recheck<'a> {
             tables,
             copy,
             subscription,
-            scope: None,
             wait,
             outcome,
             suspects: Vec::new(),
@@ -182,13 +179,13 @@ impl<'a> Recheck<'a> {
         let found_at = self.tables.sides[ORIGINAL].selection.located.now + elapsed;
         let mut suspects = std::mem::take(&mut self.suspects);
         self.bytes = 0;
-        let mut partitions = self.partitions().await;
+        let mut partitions = self.partitions().await?;
         let mut waiting_since = Instant::now();
         let mut pause = MIN_PAUSE;
         let mut is_due = false;
         while !suspects.is_empty() && !is_due {
             sleep(pause).await;
-            let earlier = std::mem::replace(&mut partitions, self.partitions().await);
+            let earlier = std::mem::replace(&mut partitions, self.partitions().await?);
             let is_behind = partitions.iter().any(|(name, now)| {
                 let has_advanced = earlier.get(name).is_none_or(|it| it.events != now.events);
                 has_advanced && now.changed_at.is_some_and(|time| time < found_at)
@@ -231,13 +228,13 @@ impl<'a> Recheck<'a> {
         self.outcome.add(key.collect(), difference);
     }
 
-    async fn partitions(&mut self) -> BTreeMap<String, Progress> {
-        if self.scope.is_none() {
-            self.scope = self.copy.scope(self.subscription).await;
-        }
-        let Some(scope) = &self.scope else { return BTreeMap::new() };
-        let records = self.copy.records(scope, PARTITION).await;
-        records.iter().filter_map(|it| Some((it.0.clone(), parse::<Partition>(it).ok()??.progress))).collect()
+    /// Without this, a copy that is only behind would be reported as different.
+    async fn partitions(&self) -> Result<BTreeMap<String, Progress>, CommandError> {
+        let records = self.copy.records(self.subscription, PARTITION).await?;
+        Ok(records
+            .iter()
+            .filter_map(|it| Some((it.0.clone(), parse::<Partition>(it).ok()??.progress)))
+            .collect())
     }
 
     async fn read(&self, suspects: &[Suspect]) -> Result<Vec<[Digests; 2]>, CommandError> {
