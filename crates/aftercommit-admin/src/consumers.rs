@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError};
-use aftercommit_inbox::control::facts::Unreadable;
-use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
-use aftercommit_inbox::failures::Totals;
+use aftercommit_inbox::driver::control::facts::Unreadable;
+use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
+use aftercommit_inbox::driver::failures::Totals;
 
+use crate::Admin;
+use crate::recording::Recording;
 use crate::status::Reports;
-use crate::{Admin, Recording};
 
 /// A consumer's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl Admin {
         Ok(totals)
     }
 
-    /// [Pauses](aftercommit_inbox::control::ConsumerControl::pause) a consumer, and completes the recording.
+    /// [Pauses](aftercommit_inbox::driver::control::ConsumerControl::pause) a consumer, and completes the recording.
     ///
     /// # Errors
     /// [`StoreError`] if the statement fails.

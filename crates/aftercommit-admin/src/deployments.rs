@@ -1,7 +1,7 @@
 //! Reads the record of what is deployed.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::deployment::{Deployment, Stage};
+use aftercommit_inbox::driver::deployment::{Deployment, Stage};
 
 use crate::Admin;
 

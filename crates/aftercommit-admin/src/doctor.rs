@@ -15,7 +15,7 @@ pub const OTHER_ROLE_FIX: &str =
     "none, if consumers and relays have a role of their own; run `aftercommit doctor` with that one";
 
 /// A due message that has had no instance for this long is overdue. Well above the interval at which an instance polls.
-pub const MIN_OVERDUE_SECONDS: u64 = 60;
+pub(crate) const MIN_OVERDUE_SECONDS: u64 = 60;
 
 /// How urgent a finding is, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ pub struct Uses<'a> {
 
 impl Admin {
     /// Checks the tables and privileges, and adds the [status](Self::status). Unless a consumer is to start with this role, it may be a
-    /// worker or a reader. [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
+    /// worker or a reader. [`InboxAdmin::diagnose`](aftercommit_inbox::driver::InboxAdmin::diagnose) checks the server's settings.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.

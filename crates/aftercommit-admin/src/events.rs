@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::audit::Discarded;
-use aftercommit_inbox::failures::admin::retry_conflicts;
+use aftercommit_inbox::driver::audit::Discarded;
+use aftercommit_inbox::driver::failures::admin::retry_conflicts;
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::{Admin, Recording};
+use crate::Admin;
+use crate::recording::Recording;
 
 /// Small enough to keep row locks short.
 const BATCH: usize = 1000;

@@ -1,13 +1,13 @@
 //! What operators do with an aftercommit inbox and outbox. The CLI and the web console both call it.
 //!
-//! [`Admin`] gives access to one database. Its reports only read, and each change runs inside a [`Recording`] in the audit log:
+//! [`Admin`] gives access to one database. Its reports only read, and each change runs inside a
+//! [`Recording`](driver::Recording) in the audit log:
 //!
 //! ```no_run
 //! # async fn example(admin: aftercommit_admin::Admin) -> Result<(), aftercommit_core::BoxError> {
 //! use aftercommit_admin::{Operation, Operator};
 //! use aftercommit_core::FailureStorage;
-//! use aftercommit_inbox::failures::Query;
-//! use aftercommit_inbox::letters::{Bulk, IfHandled};
+//! use aftercommit_inbox::letters::{Bulk, IfHandled, Query};
 //!
 //! let query = Query::default().consumer("billing");
 //! let replay = Operation::Replay(&query, FailureStorage::Database, IfHandled::Keep);
@@ -19,7 +19,8 @@
 
 mod consumers;
 mod deployments;
-pub mod doctor;
+mod doctor;
+pub mod driver;
 mod events;
 mod operation;
 mod rebuild;
@@ -27,30 +28,28 @@ mod recording;
 mod sources;
 pub mod status;
 mod stored;
-#[doc(hidden)]
-pub mod text;
+mod text;
 mod trace;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, ConsumerName, StoreError, chain};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore, StoredFailures};
-use aftercommit_inbox::{InboxAdmin, InboxStore};
-use aftercommit_outbox::{Backlog, OutboxAdmin, OutboxStore};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{BoxFuture, ConsumerName, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::InboxAdmin;
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::letters::StoredFailures;
+use aftercommit_outbox::driver::Backlog;
+use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 
-pub use aftercommit_inbox::admin::Role;
-pub use consumers::ConsumerReport;
-pub use events::{EventAction, EventSelection};
+use aftercommit_inbox::driver::admin::Role;
 pub use operation::{Operation, Operator};
-pub use rebuild::{Rebuild, RebuildError, RebuildProgress};
-pub use recording::Recording;
-pub use sources::UnreadSource;
-pub use trace::Trace;
+pub use rebuild::Rebuild;
 
 /// Describes an error in one line, and gives specific advice if there is any.
 pub type Explain = fn(&StoreError) -> (String, Option<&'static str>);

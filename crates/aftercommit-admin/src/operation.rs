@@ -3,15 +3,15 @@
 use std::fmt::Debug;
 
 use aftercommit_core::FailureStorage;
-use aftercommit_inbox::audit::Change;
-use aftercommit_inbox::control::facts::RecordedLoss;
-use aftercommit_inbox::failures::{Query, State};
-use aftercommit_inbox::letters::IfHandled;
+use aftercommit_inbox::driver::audit::Change;
+use aftercommit_inbox::driver::control::facts::RecordedLoss;
+use aftercommit_inbox::letters::{IfHandled, Query, State};
 use aftercommit_outbox::admin::{OutboxFilter, Status};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::{EventAction, Rebuild};
+use crate::Rebuild;
+use crate::events::EventAction;
 
 /// Who makes a change.
 #[derive(Clone, Debug, PartialEq, Eq)]

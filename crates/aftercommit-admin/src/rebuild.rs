@@ -4,15 +4,17 @@ mod plan;
 
 use std::time::Duration;
 
-use aftercommit_core::facts::ConditionKind;
+use aftercommit_core::driver::facts::ConditionKind;
+use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::history::Partition;
-use aftercommit_core::{Broker, BrokerError, ConsumerName, Fault, StoreError, Subscription, chain, inert};
-use aftercommit_inbox::control::{Instance, InstanceState};
+use aftercommit_core::{Broker, BrokerError, ConsumerName, Fault, StoreError, Subscription};
+use aftercommit_inbox::driver::control::{Instance, InstanceState};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
 
 use self::plan::Plan;
-use crate::{Admin, Recording};
+use crate::Admin;
+use crate::recording::Recording;
 
 const PAUSE_REASON: &str =
     "a rebuild is being prepared; if that was interrupted, run `aftercommit consumer rebuild` again";

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain, inert};
-use aftercommit_inbox::audit::{DiscardLog, Progress, Status};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::admin::retry_conflicts;
-use aftercommit_inbox::letters::{Bulk, Objection, Outcome};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_inbox::driver::audit::{DiscardLog, Progress, Status};
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::admin::retry_conflicts;
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{Bulk, Outcome};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::{Fault, StoreError, Subscription};
-use aftercommit_inbox::control::InstanceState;
-use aftercommit_inbox::failures::Scope;
-use aftercommit_inbox::failures::admin::retry_conflicts;
+use aftercommit_inbox::driver::control::InstanceState;
+use aftercommit_inbox::driver::failures::Scope;
+use aftercommit_inbox::driver::failures::admin::retry_conflicts;
 use serde::Serialize;
 
+use crate::Admin;
+use crate::recording::Recording;
 use crate::text::command;
-use crate::{Admin, Recording};
 
 /// A source that has stored messages, while their consumer reads only other sources. It displays as that statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -23,7 +23,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use aftercommit_core::Subscription;
-pub use aftercommit_inbox::control::facts::{Backlogs, Reports, Side};
+pub use aftercommit_inbox::driver::control::facts::Side;
+pub(crate) use aftercommit_inbox::driver::control::facts::{Backlogs, Reports};
 
 pub use self::finding::{Finding, Kind, Severity};
 pub use self::monitor::Monitor;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::admin::{Span, retry_conflicts};
-use aftercommit_inbox::failures::{Query, State};
-use aftercommit_inbox::letters::Objection;
+use aftercommit_inbox::driver::failures::admin::{Span, retry_conflicts};
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{Query, State};
 use aftercommit_inbox::retention::MAX_AGE;
 
-use crate::{Admin, Recording};
+use crate::Admin;
+use crate::recording::Recording;
 
 const BATCH_ROWS: usize = 500;
 

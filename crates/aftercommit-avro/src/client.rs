@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConfigError, chain};
+use aftercommit_core::ConfigError;
+use aftercommit_core::driver::chain;
 use percent_encoding::percent_decode_str;
 use schemreg::error::error_code::{INVALID_SCHEMA, INVALID_VERSION};
 use schemreg::{

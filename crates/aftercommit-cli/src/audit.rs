@@ -2,10 +2,12 @@
 
 mod discarded;
 
-use aftercommit::admin::{Admin, Operation, Operator, Recording, Role};
+use aftercommit::admin::driver::Recording;
+use aftercommit::admin::{Admin, Operation, Operator};
 use aftercommit::core::Fault;
-use aftercommit::inbox::audit::{AuditEntry, AuditFilter};
-use aftercommit::inbox::control::ConsumerControl;
+use aftercommit::inbox::driver::admin::Role;
+use aftercommit::inbox::driver::audit::{AuditEntry, AuditFilter};
+use aftercommit::inbox::driver::control::ConsumerControl;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use serde_json::json;

@@ -30,9 +30,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::core::body::json_text;
+use aftercommit::Subscription;
+use aftercommit::core::driver::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
-use aftercommit::{PRODUCTS, Subscription};
+use aftercommit::driver::PRODUCTS;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use aftercommit_mirror::Mirror;

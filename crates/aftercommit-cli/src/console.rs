@@ -6,9 +6,10 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use aftercommit::admin::{Admin, Role};
+use aftercommit::admin::Admin;
 use aftercommit::console::{Access, Console, PathPrefix, User};
 use aftercommit::core::StoreError;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;

@@ -14,8 +14,8 @@ mod try_post;
 
 use std::path::Path;
 
+use aftercommit::driver::Program;
 use aftercommit::inbox::InboxStore as _;
-use aftercommit::program::Program;
 use aftercommit_diagnostics::command::CommandError;
 
 use self::file::ConsumerFile;

@@ -6,9 +6,10 @@ mod rebuild;
 
 use std::time::{Duration, Instant};
 
-use aftercommit::admin::{Admin, Operation, Role};
+use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::control::{ConsumerControl, InstanceState};
+use aftercommit::inbox::driver::admin::Role;
+use aftercommit::inbox::driver::control::{ConsumerControl, InstanceState};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

@@ -12,9 +12,10 @@ mod sqlite;
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::admin::{Admin, Role};
+use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{Advice, DatabaseKind, describe};
 

@@ -15,8 +15,8 @@ mod unread;
 
 use std::time::Duration;
 
-use aftercommit::admin::Role;
 use aftercommit::core::{BrokerError, StoreError};
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit::inbox::letters::LettersError;
 use aftercommit_diagnostics::command::CommandError;
 

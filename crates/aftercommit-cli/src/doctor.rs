@@ -7,7 +7,7 @@ pub(crate) mod report;
 use std::time::Duration;
 
 use aftercommit::core::{Broker, Finding};
-use aftercommit::inbox::deployment::Deployment;
+use aftercommit::inbox::driver::deployment::Deployment;
 use aftercommit::{Retention, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
@@ -79,7 +79,7 @@ async fn recorded(
     }
     let mut records =
         known::deployments(database, &args.store, args.consumer.as_deref(), args.source.as_deref()).await;
-    if let Some(Ok(kind)) = broker.map(aftercommit::product_of) {
+    if let Some(Ok(kind)) = broker.map(aftercommit::driver::product_of) {
         records.retain(|record| record.broker == kind.name);
     }
     Ok(records)

@@ -7,8 +7,8 @@ mod prune;
 mod show;
 mod stats;
 
-use aftercommit::admin::Role;
 use aftercommit::core::StoreError;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 

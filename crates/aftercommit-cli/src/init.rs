@@ -10,7 +10,7 @@ mod unit;
 
 use std::io::Write as _;
 
-use aftercommit::core::inert;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, shell_quote};
 

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use aftercommit::Message;
-use aftercommit::core::dead_letter::{MAX_FIELD, readable};
+use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit::core::{HeaderValue, Headers};
 use serde_json::{Value, json};
 

@@ -5,7 +5,8 @@ mod wait;
 
 use std::error::Error;
 
-use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
+use aftercommit::core::{Fault, StoreError};
+use aftercommit::inbox::InboxStore as _;
 use aftercommit::outbox::OutboxStore as _;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, describe};

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use aftercommit::Subscription;
-use aftercommit::admin::{Admin, Role};
+use aftercommit::admin::Admin;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, check_database_url};
 use aftercommit_mirror::{Connector, Databases, Mirror, Original, Outcome, Pair, inspect, setup, verify};

@@ -6,8 +6,9 @@ mod inspect;
 mod report;
 mod scheduled;
 
-use aftercommit::admin::{EventAction, Role};
+use aftercommit::admin::driver::EventAction;
 use aftercommit::core::StoreError;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit::core::is_terminal_control;
+use aftercommit::core::driver::is_terminal_control;
 use aftercommit_diagnostics::command;
 use parking_lot::Mutex;
 

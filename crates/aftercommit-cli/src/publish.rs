@@ -9,8 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit::core::{PublishError, inert};
-use aftercommit::{Destination, Message, Outgoing, Publisher, product_of};
+use aftercommit::core::PublishError;
+use aftercommit::core::driver::inert;
+use aftercommit::driver::product_of;
+use aftercommit::{Destination, Message, Outgoing, Publisher};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};

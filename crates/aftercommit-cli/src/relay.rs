@@ -4,11 +4,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
-use aftercommit::core::{Signal, inert, is_terminal_control};
+use aftercommit::core::Signal;
+use aftercommit::core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
+use aftercommit::core::driver::{inert, is_terminal_control};
+use aftercommit::driver::Program;
 use aftercommit::inbox::InboxStore;
-use aftercommit::outbox::{HasOutbox, OutboxStore, Relay};
-use aftercommit::program::Program;
+use aftercommit::outbox::driver::HasOutbox;
+use aftercommit::outbox::{OutboxStore, Relay};
 use aftercommit::{Broker, ServiceError};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use aftercommit::core::body::json_text;
+use aftercommit::core::driver::body::json_text;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::json;
 use serde_json::Value;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use aftercommit::driver::Program;
 use aftercommit::outbox::RelayError;
-use aftercommit::program::Program;
 use aftercommit::{ConsumerError, ServiceError};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;

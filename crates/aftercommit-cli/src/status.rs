@@ -1,9 +1,10 @@
 //! `status`, `status acknowledge` and `status forget-relays`.
 
 use aftercommit::admin::status::{Finding, Kind, Severity};
-use aftercommit::admin::{Admin, Operation, Role};
-use aftercommit::core::facts::LossKind;
-use aftercommit::core::inert;
+use aftercommit::admin::{Admin, Operation};
+use aftercommit::core::driver::facts::LossKind;
+use aftercommit::core::driver::inert;
+use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use serde_json::json;

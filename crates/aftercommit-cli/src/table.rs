@@ -1,6 +1,6 @@
 //! Formats text tables and their cells.
 
-use aftercommit::core::dead_letter::{MAX_ERROR, readable};
+use aftercommit::core::driver::dead_letter::{MAX_ERROR, readable};
 pub(crate) use aftercommit_diagnostics::command::MAX_CELL;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -4,7 +4,7 @@
 //! points, then repeat it with a fault at each one:
 //!
 //! ```
-//! use aftercommit_conformance::faults::{Fault, Script};
+//! use aftercommit_conformance::driver::faults::{Fault, Script};
 //!
 //! # async fn scenario(script: Script) {}
 //! # async fn example() {

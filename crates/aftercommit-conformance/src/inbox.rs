@@ -5,7 +5,7 @@
 //!
 //! ```ignore
 //! fn main() -> std::process::ExitCode {
-//!     aftercommit_conformance::inbox::main(&broker, &inbox_fixture, runtime)
+//!     aftercommit_conformance::driver::inbox::main(&broker, &inbox_fixture, runtime)
 //! }
 //! ```
 
@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_core::FailureStorage;
-use aftercommit_inbox::{InboxAdmin, LeaseStore};
+use aftercommit_inbox::driver::{InboxAdmin, LeaseStore};
 use tokio::runtime::Runtime;
 
 use self::case::Case;

@@ -18,16 +18,11 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`broker`] | Tests for a [`Broker`](aftercommit_core::Broker) |
-//! | [`store`] | Tests for an [`InboxStore`](aftercommit_inbox::InboxStore) |
-//! | [`outbox`] | Tests for an [`OutboxStore`](aftercommit_outbox::OutboxStore) |
-//! | [`inbox`] | Tests for the consumer on a broker and a database |
-//! | [`relay`] | Tests for the relay on a broker and a database |
 //! | [`trial`] | The test type and its runner |
-//! | [`faults`] | Decorators that inject a fault at a chosen call |
 //! | [`proxy`] | A TCP proxy that cuts, stalls or delays connections |
-//! | [`poll`] | Pacing for loops that poll a server |
+//! | [`driver`] | Tests for stores, the consumer and the relay, and decorators that inject faults; exempt from semver |
 //!
-//! Every module except [`faults`] needs the default feature `suites`.
+//! Everything except [`driver::faults`] needs the default feature `suites`.
 
 // The suites without unit tests are left out of that build, because they take most of the time to compile.
 #![cfg_attr(test, allow(unused, reason = "the omitted suites use the rest"))]
@@ -36,19 +31,20 @@
 pub mod broker;
 #[cfg(feature = "suites")]
 mod case;
-pub mod faults;
+pub mod driver;
+mod faults;
 #[cfg(all(feature = "suites", not(test)))]
-pub mod inbox;
+mod inbox;
 #[cfg(all(feature = "suites", not(test)))]
-pub mod outbox;
+mod outbox;
 #[cfg(feature = "suites")]
-pub mod poll;
+mod poll;
 #[cfg(feature = "suites")]
 pub mod proxy;
 #[cfg(all(feature = "suites", not(test)))]
-pub mod relay;
+mod relay;
 #[cfg(all(feature = "suites", not(test)))]
-pub mod store;
+mod store;
 #[cfg(feature = "suites")]
 mod support;
 #[cfg(feature = "suites")]

@@ -2,7 +2,8 @@
 //!
 //! ```no_run
 //! use std::net::{Ipv4Addr, SocketAddr};
-//! use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
+//! use aftercommit_conformance::driver::proxy::{Direction, Pattern};
+//! use aftercommit_conformance::proxy::Proxy;
 //!
 //! # async fn example() -> std::io::Result<()> {
 //! let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, 5432)))?;
@@ -18,17 +19,17 @@
 //! their content.
 
 mod connection;
-mod counts;
-mod direction;
+pub(crate) mod counts;
+pub(crate) mod direction;
 mod engine;
 mod listener;
-mod pattern;
+pub(crate) mod pattern;
 mod pump;
 mod shared;
 mod socket;
 #[cfg(test)]
 mod tests;
-mod trigger;
+pub(crate) mod trigger;
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,10 +39,10 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 
-pub use self::counts::Counts;
-pub use self::direction::Direction;
-pub use self::pattern::Pattern;
-pub use self::trigger::Trigger;
+pub(crate) use self::counts::Counts;
+pub(crate) use self::direction::Direction;
+pub(crate) use self::pattern::Pattern;
+pub(crate) use self::trigger::Trigger;
 
 use self::engine::{Command, Request, ended};
 use self::shared::Shared;

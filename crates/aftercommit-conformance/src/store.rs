@@ -1,7 +1,7 @@
 //! The tests that an [`InboxStore`] implementation must pass.
 //!
 //! Implement [`StoreFixture`] and [`StoreSandbox`], then call [`main`]. Each test checks one requirement of
-//! [`InboxStore`] or [`Session`](aftercommit_inbox::Session). A test that needs an [`Ability`] listed in
+//! [`InboxStore`] or [`Session`](aftercommit_inbox::driver::Session). A test that needs an [`Ability`] listed in
 //! [`StoreFixture::absent`] is reported as absent with the reason, never as passed.
 //!
 //! [`Broken`] tests the suite itself by introducing one defect at a time.

@@ -14,7 +14,8 @@ use libtest_mimic::Completion;
 use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 
-use aftercommit_core::{BoxError, chain};
+use aftercommit_core::BoxError;
+use aftercommit_core::driver::chain;
 
 use log::Log;
 

@@ -1,6 +1,6 @@
 //! A message's headers and body as bounded text, with credentials masked.
 
-use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit_core::{HeaderValue, Headers, Message};
 use askama::Template;
 

@@ -1,6 +1,6 @@
 //! Formats numbers and times for templates.
 
-pub(crate) use aftercommit_admin::text::{Age, Number};
+pub(crate) use aftercommit_admin::driver::text::{Age, Number};
 use askama::filters::Safe;
 use time::{OffsetDateTime, UtcOffset};
 

@@ -20,8 +20,9 @@ mod selection;
 
 use std::sync::Arc;
 
-use aftercommit_admin::Role;
-use aftercommit_core::{Message, is_terminal_control};
+use aftercommit_core::Message;
+use aftercommit_core::driver::is_terminal_control;
+use aftercommit_inbox::driver::admin::Role;
 use askama::Template;
 use axum::Router;
 use axum::extract::Request;

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use aftercommit_admin::{Admin, Operation, Operator, Recording};
+use aftercommit_admin::driver::Recording;
+use aftercommit_admin::{Admin, Operation, Operator};
 use aftercommit_core::StoreError;
 use axum::extract::{FromRequestParts, OriginalUri, Request};
 use axum::http::StatusCode;

@@ -22,7 +22,7 @@ pub struct Capabilities {
     pub delay: Delay,
     /// The maximum number of unsettled deliveries: the subscription's prefetch, or else the broker crate's default.
     pub prefetch: usize,
-    /// The subscription's [memory budget](crate::budget), if it has one and the source enforces it.
+    /// The subscription's [memory budget](crate::driver::budget), if it has one and the source enforces it.
     pub memory_budget: Option<usize>,
     /// Whether every message has a position from which an [id](crate::IdSource::Position) can be derived.
     pub has_positions: bool,

@@ -22,7 +22,7 @@ pub mod header {
     pub const AGGREGATE_ID: &str = "aggregateId";
     /// [`Message::trace_id`](crate::Message::trace_id).
     pub const TRACE_ID: &str = "traceId";
-    /// The W3C trace context, which supplies the trace id if [`TRACE_ID`] is missing. See [`trace`](crate::trace).
+    /// The W3C trace context, which supplies the trace id if [`TRACE_ID`] is missing. See [`trace`](crate::driver::trace).
     pub const TRACEPARENT: &str = "traceparent";
     /// [`Message::correlation_id`](crate::Message::correlation_id).
     pub const CORRELATION_ID: &str = "correlationId";
@@ -87,7 +87,7 @@ pub fn write_bytes(headers: &mut Headers, name: &str, field: Option<&Bytes>) {
 
 /// Reads the trace id from its own header, or else from a W3C `traceparent`.
 #[must_use]
-pub fn trace_id(headers: &Headers) -> Option<String> {
+pub(crate) fn trace_id(headers: &Headers) -> Option<String> {
     text(headers, header::TRACE_ID).or_else(|| {
         // Version "-" 32 hex digits "-" …
         let mut parts = headers.get(header::TRACEPARENT)?.as_str()?.split('-');

@@ -15,7 +15,7 @@ pub use policy::{Field, IdPolicy, IdSource, MissingId, Resolved};
 use crate::config_error::ConfigError;
 
 /// The maximum length of a consumer name, in bytes.
-pub const MAX_CONSUMER_NAME: usize = 128;
+pub(crate) const MAX_CONSUMER_NAME: usize = 128;
 
 /// The name under which a consumer's messages are deduplicated.
 ///

@@ -135,7 +135,7 @@ impl Message {
         self.resolved_id.clone().or_else(|| MessageId::from_bytes(self.id.as_deref()?).ok())
     }
 
-    /// Returns the size of the body, key and headers in bytes, which counts against a [memory budget](crate::budget).
+    /// Returns the size of the body, key and headers in bytes, which counts against a [memory budget](crate::driver::budget).
     #[must_use]
     pub fn size(&self) -> usize {
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);

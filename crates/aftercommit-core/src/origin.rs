@@ -18,7 +18,7 @@ pub mod header {
 
 const CARRIED: [&str; 3] = [header::DESTINATION, header::ROUTING_KEY, header::POSITION];
 
-/// Reads the origin from the [diagnostics](crate::Diagnostics) of a retry or dead letter. A producer can forge it.
+/// Reads the origin from the [diagnostics](crate::dead_letter::Diagnostics) of a retry or dead letter. A producer can forge it.
 #[must_use]
 pub fn recorded(headers: &Headers) -> Option<Origin> {
     read(headers, [DESTINATION, ROUTING_KEY, POSITION])

@@ -59,7 +59,7 @@ pub struct Subscription {
     /// After how long the consumer deletes its inbox records. The consumer sets it, and [`Broker::check`](crate::Broker::check)
     /// compares it with how long the broker keeps acknowledged messages.
     pub inbox_retention: Option<Duration>,
-    /// How many bytes of messages the source may hold in memory; see [`budget`](crate::budget). The consumer sets it.
+    /// How many bytes of messages the source may hold in memory; see [`budget`](crate::driver::budget). The consumer sets it.
     pub memory_budget: Option<usize>,
     /// Whether the inbox shows no message that this consumer has handled. The consumer sets it, for brokers that cannot tell
     /// whether it has a position.

@@ -12,7 +12,7 @@ pub fn is_terminal_control(character: char) -> bool {
 /// message: `tracing` writes a `%` field as it is.
 ///
 /// ```
-/// assert_eq!(aftercommit_core::inert("a\n\u{1b}[2J").to_string(), r"a\n\u{1b}[2J");
+/// assert_eq!(aftercommit_core::driver::inert("a\n\u{1b}[2J").to_string(), r"a\n\u{1b}[2J");
 /// ```
 pub fn inert(value: impl Display) -> impl Display {
     fmt::from_fn(move |f| write!(Escaping(f), "{value}"))

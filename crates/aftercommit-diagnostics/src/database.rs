@@ -52,11 +52,11 @@ impl DatabaseKind {
     fn validator(self) -> Result<Validator, UrlError> {
         match self {
             #[cfg(feature = "postgres")]
-            Self::Postgres => Ok(|url| aftercommit::sql::postgres_server(url).map(drop)),
+            Self::Postgres => Ok(|url| aftercommit::sql::driver::postgres_server(url).map(drop)),
             #[cfg(feature = "mysql")]
-            Self::MySql => Ok(|url| aftercommit::sql::mysql_server(url).map(drop)),
+            Self::MySql => Ok(|url| aftercommit::sql::driver::mysql_server(url).map(drop)),
             #[cfg(feature = "sqlite")]
-            Self::Sqlite => Ok(|url| aftercommit::sql::sqlite_file(url).map(drop)),
+            Self::Sqlite => Ok(|url| aftercommit::sql::driver::sqlite_file(url).map(drop)),
             #[allow(unreachable_patterns, reason = "a build may have every database")]
             _ => Err(UrlError::NotCompiled(self.name())),
         }

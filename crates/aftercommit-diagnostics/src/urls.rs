@@ -1,7 +1,8 @@
 //! Validates URLs without connecting.
 
-use aftercommit::core::settings::ENCODING_ADVICE;
-use aftercommit::{ConnectError, PRODUCTS, product_of};
+use aftercommit::ConnectError;
+use aftercommit::core::driver::settings::ENCODING_ADVICE;
+use aftercommit::driver::{PRODUCTS, product_of};
 
 /// Why a URL cannot be used. The text never contains a password.
 #[derive(Debug, thiserror::Error)]

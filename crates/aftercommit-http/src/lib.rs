@@ -6,7 +6,7 @@
 //! does not share the database.
 //!
 //! ```
-//! # fn example(store: impl aftercommit_inbox::LeaseStore) -> Result<(), aftercommit_core::ConfigError> {
+//! # fn example(store: impl aftercommit_inbox::driver::LeaseStore) -> Result<(), aftercommit_core::ConfigError> {
 //! use aftercommit_http::Endpoint;
 //! use aftercommit_inbox::{Consumer, LeaseRouter};
 //!

@@ -4,8 +4,9 @@
 
 use std::borrow::Cow;
 
-use aftercommit_core::cloud_events::attribute_of;
-use aftercommit_core::{ConsumerName, Headers, Message, trace};
+use aftercommit_core::driver::cloud_events::attribute_of;
+use aftercommit_core::driver::trace;
+use aftercommit_core::{ConsumerName, Headers, Message};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};

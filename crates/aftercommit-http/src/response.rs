@@ -2,9 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::dead_letter::readable;
-use aftercommit_core::{Failure, chain};
-use aftercommit_inbox::lease::{NoResponse, Throttled};
+use aftercommit_core::Failure;
+use aftercommit_core::driver::chain;
+use aftercommit_core::driver::dead_letter::readable;
+use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::lease::Throttled;
 use http::Response;
 use http::header::{LOCATION, RETRY_AFTER};
 

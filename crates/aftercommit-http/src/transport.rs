@@ -20,7 +20,7 @@ pub(crate) fn over(tcp: HttpConnector, uses_tls: bool) -> Result<Transport, Conf
             return Err(invalid(reason.to_owned()));
         }
     }
-    let builder = rustls::ClientConfig::builder_with_provider(aftercommit_core::tls::provider());
+    let builder = rustls::ClientConfig::builder_with_provider(aftercommit_core::driver::tls::provider());
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| invalid(error.to_string()))?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();

@@ -17,7 +17,7 @@ pub trait InboxAdmin: RetentionStore {
     /// Checks the schema and the privileges of a role. It ignores the server's settings, so a reader passes on a standby.
     ///
     /// # Errors
-    /// [`Fault::Schema`](crate::Fault::Schema), naming the fix, if a table or a privilege is missing or the tables have another
+    /// [`Fault::Schema`](aftercommit_core::Fault::Schema), naming the fix, if a table or a privilege is missing or the tables have another
     /// version. For an operator or a reader, also if row-level security may hide rows.
     async fn check_role(&self, role: Role) -> Result<(), StoreError>;
 

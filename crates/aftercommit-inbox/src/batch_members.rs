@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aftercommit_core::identity::batch_member::{BatchMember, Identical};
-use aftercommit_core::identity::position;
+use aftercommit_core::driver::identity::batch_member::{BatchMember, Identical};
+use aftercommit_core::driver::identity::position;
 use aftercommit_core::{BoxFuture, ConsumerName, Delivery, IdSource, MessageId, Redelivered, Redelivery};
 use sha2::{Digest as _, Sha256};
 use tokio_util::sync::CancellationToken;

@@ -122,7 +122,7 @@ impl<S: InboxStore> Consumer<S> {
     /// # use aftercommit_core::{Broker, Subscription};
     /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(
-    /// #     store: impl aftercommit_inbox::LeaseStore,
+    /// #     store: impl aftercommit_inbox::driver::LeaseStore,
     /// #     broker: std::sync::Arc<dyn Broker>,
     /// #     orders: Subscription,
     /// # ) -> Result<(), aftercommit_inbox::ConsumerError> {
@@ -163,7 +163,7 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// ```no_run
     /// # async fn call_billing(consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
-    /// # fn example(store: impl aftercommit_inbox::LeaseStore) {
+    /// # fn example(store: impl aftercommit_inbox::driver::LeaseStore) {
     /// use aftercommit_inbox::{Consumer, Handled, Lease, lease_fn};
     ///
     /// let handler = lease_fn(|_, lease: Lease| async move {

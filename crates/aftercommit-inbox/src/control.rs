@@ -14,13 +14,13 @@
 //! # Ok(()) }
 //! ```
 
-pub mod facts;
-mod store;
+pub(crate) mod facts;
+pub(crate) mod store;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub use store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+pub(crate) use store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 
 /// Pauses and resumes a [`Running`](crate::Running) consumer from another task. Clones control the same consumer.
 #[derive(Clone, Debug)]

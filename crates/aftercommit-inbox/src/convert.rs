@@ -4,11 +4,10 @@ pub(crate) mod hooks;
 
 use std::sync::Arc;
 
-use aftercommit_core::cloud_events::{self, Attributes};
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::{
-    ConsumerName, Delivery, HeaderValue, IdSource, Message, chain, inert, key_rule, origin,
-};
+use aftercommit_core::driver::cloud_events::{self, Attributes};
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::driver::{chain, inert, key_rule, origin};
+use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message};
 use sha2::{Digest as _, Sha256};
 
 use crate::panic::catch;

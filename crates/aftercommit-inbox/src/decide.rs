@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delay, Next, Order, RetryPolicy};
+use aftercommit_core::driver::Next;
+use aftercommit_core::{Capabilities, Delay, Order, RetryPolicy};
 
 use crate::job::{Failed, Recorded};
 use crate::scheduler::breaker::probe_delay;

@@ -8,7 +8,7 @@ mod pruning;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::handling::detect_append;
+use aftercommit_core::driver::handling::detect_append;
 use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};

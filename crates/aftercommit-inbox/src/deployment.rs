@@ -1,20 +1,19 @@
 //! The record of what is deployed, with which each start compares itself.
 //!
-//! A subscription is recorded in two steps. [`announce`] adds its record before its source is declared, and decides what only a
-//! first start can know: whether the consumer is new, and which others have used its source. The consumer completes the record when
-//! it has opened the source, before it handles a message.
+//! A subscription is recorded in two steps. [`announce`](crate::driver::deployment::announce) adds its
+//! record before its source is declared, and decides what only a first start can know: whether the consumer
+//! is new, and which others have used its source. The consumer completes the record when it has opened the
+//! source, before it handles a message.
 
-mod announce;
+pub(crate) mod announce;
 mod broker_move;
 mod changes;
-mod declare;
+pub(crate) mod declare;
 pub(crate) mod rebuild;
-mod record;
+pub(crate) mod record;
 mod replacement;
 pub(crate) mod start;
 
-pub(crate) use announce::has_inbox;
-pub use announce::{Queues, announce};
+pub(crate) use announce::{Queues, has_inbox};
 pub use broker_move::BrokerMove;
-pub use declare::declare;
-pub use record::{Deployment, Stage};
+pub(crate) use record::{Deployment, Stage};

@@ -8,7 +8,7 @@ pub(crate) mod event;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::{chain, inert};
 use tokio::time::{sleep, timeout};
 
 use crate::lane::context::Context;

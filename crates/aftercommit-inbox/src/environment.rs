@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use aftercommit_core::BoxFuture;
-use aftercommit_core::environment::{Environment, current};
-pub(crate) use aftercommit_core::environment::{now_utc, random};
+use aftercommit_core::driver::environment::{Environment, current};
+pub(crate) use aftercommit_core::driver::environment::{now_utc, random};
 use rand::RngExt as _;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::task::TaskTracker;

@@ -1,20 +1,21 @@
 //! The only code that acknowledges a delivery, and the evidence that it requires.
 
-use aftercommit_core::{Delivery, DeliveryId, Receipt, SettleError, Settled};
+use aftercommit_core::driver::DeliveryId;
+use aftercommit_core::{Delivery, Receipt, SettleError, Settled};
 
 /// Evidence that one delivery may be acknowledged.
 ///
-/// Only this crate creates it, after the fact that it records. It cannot be cloned or used for another delivery.
+/// It is created after the fact that it records. It cannot be cloned or used for another delivery.
 #[derive(Debug)]
-pub struct Evidence {
+pub(crate) struct Evidence {
     delivery: DeliveryId,
+    #[expect(dead_code, reason = "it only makes the caller name its reason")]
     kind: EvidenceKind,
 }
 
 /// The reason that a delivery may be acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum EvidenceKind {
+pub(crate) enum EvidenceKind {
     /// The transaction with the claim and the handler's writes has committed.
     Committed,
     /// The inbox has a committed record of the id.
@@ -23,19 +24,13 @@ pub enum EvidenceKind {
     Parked(Receipt),
     /// An operator discarded the dead letter.
     Discarded,
-    /// The message is committed in the [failure table](crate::failures), or has an inbox record.
+    /// The message is committed in the [failure table](crate::driver::failures), or has an inbox record.
     Stored,
 }
 
 impl Evidence {
     pub(crate) const fn new(delivery: &Delivery, kind: EvidenceKind) -> Self {
         Self { delivery: delivery.id(), kind }
-    }
-
-    /// The reason for the acknowledgement.
-    #[must_use]
-    pub const fn kind(&self) -> &EvidenceKind {
-        &self.kind
     }
 }
 

@@ -9,7 +9,7 @@
 //! Every row belongs to a [key](KeyId). Instances lease keys instead of rows, which keeps a key's rows in order. The lease only
 //! distributes the work: the claim and the removal of the row make the effect happen once.
 
-pub mod admin;
+pub(crate) mod admin;
 pub(crate) mod auto_replays;
 mod blockage;
 mod blocked_keys;

@@ -36,25 +36,25 @@
 //! # }
 //! ```
 
-mod batch;
-mod event;
+pub(crate) mod batch;
+pub(crate) mod event;
 mod lease;
-mod lease_event;
+pub(crate) mod lease_event;
 mod parameter;
-mod result;
-mod signature;
-mod single;
+pub(crate) mod result;
+pub(crate) mod signature;
+pub(crate) mod single;
 
 use std::marker::PhantomData;
 
-pub use self::batch::{RawBatch, TypedBatch, raw_batch_fn, typed_batch_fn};
-pub use self::event::EventFn;
+pub use self::batch::{raw_batch_fn, typed_batch_fn};
+pub(crate) use self::event::EventFn;
 pub use self::lease::leased_with_state;
-pub(crate) use self::lease_event::{Call, Commit};
-pub use self::lease_event::{CommitFn, LeaseEventFn};
-pub use self::result::{AnyResult, Converted};
-pub use self::signature::{NoState, Signature, State};
-pub use self::single::{Decoded, Raw, raw_fn, typed_fn, typed_with_fn};
+pub(crate) use self::lease_event::{Call, Commit, CommitFn, LeaseEventFn};
+pub use self::result::AnyResult;
+pub(crate) use self::result::Converted;
+pub(crate) use self::signature::{NoState, Signature, State};
+pub use self::single::{raw_fn, typed_fn, typed_with_fn};
 
 /// A handler created from an `async fn`; see the [module](self). The compiler infers `Args` from the function's parameters.
 #[non_exhaustive]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Signal;
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use parking_lot::{Mutex, MutexGuard};
 use time::OffsetDateTime;
 use tokio::time::Instant;

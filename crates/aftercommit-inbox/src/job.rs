@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
 use bytes::Bytes;
 use time::OffsetDateTime;

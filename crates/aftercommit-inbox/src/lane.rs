@@ -27,8 +27,9 @@ pub(crate) mod verified;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{MessageId, inert};
+use aftercommit_core::MessageId;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::inert;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::connection::Connection;

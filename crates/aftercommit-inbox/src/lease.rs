@@ -10,13 +10,13 @@
 
 pub(crate) mod completion;
 pub(crate) mod group;
-mod handler;
+pub(crate) mod handler;
 pub(crate) mod heartbeat;
 pub(crate) mod offload;
-mod router;
+pub(crate) mod router;
 pub(crate) mod stalled;
-mod store;
-mod verifying;
+pub(crate) mod store;
+pub(crate) mod verifying;
 
 use std::sync::Arc;
 
@@ -25,11 +25,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use completion::Leasing;
-pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
-pub use router::{LeaseRouter, RouteOutput};
-pub(crate) use store::new_token;
-pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
-pub use verifying::{NoResponse, RECORD_WAIT, Throttled};
+pub(crate) use handler::Leased;
+pub use handler::{LeaseHandler, lease_fn, leased};
+pub use router::LeaseRouter;
+pub(crate) use store::{Acquisition, LeaseKey, LeaseStore, NotHeld, new_token};
+pub use verifying::Throttled;
+pub(crate) use verifying::{NoResponse, RECORD_WAIT};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! Inspects, replays and discards a consumer's dead letters.
 
-mod browsing;
+pub(crate) mod browsing;
 mod bulk;
 mod error;
 mod filter;
@@ -9,25 +9,28 @@ pub(crate) mod letter;
 pub(crate) mod objection;
 mod order;
 mod pipeline;
-mod reader;
+pub(crate) mod reader;
 mod skipped;
-mod summary;
-mod taking;
+pub(crate) mod summary;
+pub(crate) mod taking;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
 
-pub use browsing::{Browsing, Seen};
+pub use crate::failures::admin::FailureEntry;
+pub use crate::failures::{Query, State, StoredFailures};
+pub(crate) use browsing::{Browsing, Seen};
 pub use bulk::{Bulk, IfHandled};
 pub use error::LettersError;
 pub use filter::DeadLetterFilter;
 pub use letter::Letter;
-pub use objection::Objection;
-pub use reader::End;
-pub use summary::{Incomplete, Outcome, Summary};
-pub use taking::{Replayed, Taken, Taking};
+pub(crate) use objection::Objection;
+pub(crate) use reader::End;
+pub use summary::Outcome;
+pub(crate) use summary::{Incomplete, Summary};
+pub(crate) use taking::Taking;
 
 use crate::store::InboxStore;
 use inbox::{AnyInbox, StoreInbox};

@@ -7,8 +7,8 @@
 //! - A [`Consumer`] runs on a [`Broker`](aftercommit_core::Broker), with an [`InboxStore`] and a [`Handler`] or
 //!   [`BatchHandler`], usually created from a plain [`async fn`](function).
 //! - The claim of a message id and the handler's writes commit in one transaction, or not at all.
-//! - A message is acknowledged only with [`evidence`]: a commit, an existing inbox record, or a confirmed or stored copy.
-//! - Retries and dead letters are kept at the broker, or [in the database](failures).
+//! - A message is acknowledged only with evidence: a commit, an existing inbox record, or a confirmed or stored copy.
+//! - Retries and dead letters are kept at the broker, or [in the database](aftercommit_core::Subscription::failures_in_database).
 //! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
@@ -16,9 +16,11 @@
 //! - [`Deduplicator`] is the same inbox without a broker, for webhooks.
 //! - [`Consumer::circuit_breaker`] keeps the backlog through an outage, and [`control`] pauses consumers.
 //! - Each start compares itself with the recorded [`deployment`], and warns of changes that can lose or double an effect.
+//!
+//! [`driver`] has the interface that a store implements, and is exempt from semver.
 
-pub mod admin;
-pub mod audit;
+mod admin;
+mod audit;
 mod backoff;
 mod batch_members;
 mod consumer;
@@ -28,15 +30,16 @@ mod decide;
 mod deduplicator;
 pub mod deployment;
 mod dispatch;
+pub mod driver;
 mod early;
 mod environment;
 mod erase;
 mod error;
-pub mod evidence;
-pub mod failures;
+mod evidence;
+mod failures;
 pub mod function;
 mod handler;
-pub mod health;
+mod health;
 mod job;
 mod lane;
 pub mod lease;
@@ -49,13 +52,11 @@ pub mod retention;
 mod scheduler;
 mod settings;
 mod settle;
-pub mod store;
-#[doc(hidden)]
-pub mod test_mode;
+mod store;
+mod test_mode;
 #[cfg(test)]
 mod testing;
 
-pub use admin::InboxAdmin;
 pub use consumer::Consumer;
 pub use consumer::handle::Running;
 pub use consumer::shutdown::shutdown_signal;
@@ -66,14 +67,14 @@ pub use function::{
 };
 pub use handler::decode::{cloud_event_data, json};
 pub use handler::router::Router;
-pub use handler::sequence::{Advance, SequenceStore, Sequenced, sequenced};
-pub use handler::typed::{Typed, TypedWith, typed, typed_with};
-pub use handler::{BatchFn, BatchHandler, Handled, Handler, HandlerFn, batch_fn, handler_fn};
+pub use handler::sequence::{SequenceStore, Sequenced, sequenced};
+pub use handler::typed::{typed, typed_with};
+pub use handler::{BatchHandler, Handled, Handler, batch_fn, handler_fn};
 pub use health::{Health, HealthIssue};
-pub use lease::{Lease, LeaseHandler, LeaseRouter, LeaseStore, lease_fn, leased};
+pub use lease::{Lease, LeaseHandler, LeaseRouter, lease_fn, leased};
 pub use letters::DeadLetters;
 pub use metrics::name as metric;
 pub use metrics::outcome::{Counts, Outcome};
-pub use retention::{Retention, RetentionStore};
+pub use retention::Retention;
 pub use settle::parked::Parked;
-pub use store::{Failures, Fault, InboxStore, Session, StoreError};
+pub use store::InboxStore;

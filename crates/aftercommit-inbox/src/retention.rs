@@ -11,10 +11,10 @@
 //! ```
 
 mod intake;
-mod progress;
-mod prune;
+pub(crate) mod progress;
+pub(crate) mod prune;
 mod pruner;
-mod store;
+pub(crate) mod store;
 mod watermark;
 
 use std::time::Duration;
@@ -22,10 +22,10 @@ use std::time::Duration;
 use aftercommit_core::{Broker, BrokerError, ConfigError, ConsumerName, Subscription};
 
 pub(crate) use intake::Intake;
-pub use progress::{ProgressReport, Recorded, SourceProgress};
-pub use prune::Pruned;
+pub(crate) use progress::{ProgressReport, Recorded, SourceProgress};
+pub(crate) use prune::Pruned;
 pub(crate) use pruner::Pruner;
-pub use store::{Prune, RetentionStore};
+pub(crate) use store::{Prune, RetentionStore};
 pub(crate) use watermark::Watermark;
 
 /// The longest age that is subtracted from a timestamp: 100 years.

@@ -18,7 +18,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delivery, DeliveryId, Message, MessageId, RetryPolicy};
+use aftercommit_core::driver::DeliveryId;
+use aftercommit_core::{Capabilities, Delivery, Message, MessageId, RetryPolicy};
 use tokio::time::Instant;
 
 use self::breaker::Breaker;

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use aftercommit_core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
-use aftercommit_core::message::UNREADABLE;
+use aftercommit_core::driver::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
+use aftercommit_core::driver::message::UNREADABLE;
 use aftercommit_core::{ConfigError, ConsumerName, HeaderValue, IdPolicy, Message, MissingId};
 
 use crate::convert::hooks::Hooks;

@@ -8,10 +8,10 @@ pub(crate) mod parked;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::Detail;
+use aftercommit_core::driver::{Detail, Diagnostics, backoff, chain, inert, trace};
 use aftercommit_core::{
-    Broker, Delivery, Destination, Diagnostics, FailureClass, MessageId, Outgoing, PublishError, Publisher,
-    Receipt, Redelivery, SettleError, Settled, Signal, Subscription, backoff, chain, inert, trace,
+    Broker, Delivery, Destination, FailureClass, MessageId, Outgoing, PublishError, Publisher, Receipt,
+    Redelivery, SettleError, Settled, Signal, Subscription,
 };
 use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use parking_lot::Mutex;

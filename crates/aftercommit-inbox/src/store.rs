@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
-pub use aftercommit_core::{Fault, StoreError};
+pub(crate) use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use time::OffsetDateTime;
@@ -146,7 +146,7 @@ pub trait InboxStore: RetentionStore {
     /// Wakes the relays of this database's outbox after a commit with events. It must not block.
     fn wake_relays(&self);
 
-    /// Returns the store of [failures in the database](crate::failures).
+    /// Returns the store of [failures in the database](crate::driver::failures).
     fn failure_store(&self) -> Arc<dyn FailureStore>;
 
     /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures).
@@ -394,7 +394,7 @@ pub trait Session: Send {
     async fn record_dead_letter(&mut self, consumer: &ConsumerName, id: &MessageId)
     -> Result<(), StoreError>;
 
-    /// Returns the session's calls for [stored failures](crate::failures).
+    /// Returns the session's calls for [stored failures](crate::driver::failures).
     fn failures(&mut self) -> &mut dyn FailureSession;
 
     /// When the consumer should replace this session, so that the pool's maximum lifetime applies to it.

@@ -1,12 +1,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::dead_letter::ordering_key;
+use aftercommit_core::driver::source::LossRecorder;
 use aftercommit_core::history::Partition;
-use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
-    Progress, Publisher, Source, SourceState, Subscription,
+    Publisher, Source, SourceState, Subscription,
 };
 use async_trait::async_trait;
 use rdkafka::producer::Producer as _;

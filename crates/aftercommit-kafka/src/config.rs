@@ -9,7 +9,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::settings::{at_most, between};
+use aftercommit_core::driver::settings::{at_most, between};
 use aftercommit_core::{ConfigError, Secret};
 
 use oauth::Tokens;

@@ -26,9 +26,8 @@ pub use broker::{Kafka, connect};
 pub use config::oauth::OAuthToken;
 pub use config::{Assignor, Compression, Config, Sasl, Start};
 
-/// The client settings, for aftercommit's own lab. They are not part of the stable API.
-#[doc(hidden)]
-pub mod internal {
+/// The client settings, for aftercommit's own lab. **This module is exempt from semver.**
+pub mod driver {
     pub use crate::client::base as client_config;
     pub use crate::config::properties::setting;
 }

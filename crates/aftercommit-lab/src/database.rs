@@ -13,7 +13,8 @@ mod sqlite;
 
 use std::sync::Arc;
 
-use aftercommit::inbox::{ConsumerError, InboxAdmin};
+use aftercommit::inbox::ConsumerError;
+use aftercommit::inbox::driver::InboxAdmin;
 use aftercommit::outbox::{self, Event, RelayError};
 use aftercommit::{Broker, Failure, Lease, Message, Running, Subscription};
 use aftercommit_diagnostics::DatabaseKind;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit::inbox::admin::{InboxEntry, InboxFilter};
+use aftercommit::inbox::driver::admin::{InboxEntry, InboxFilter};
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};

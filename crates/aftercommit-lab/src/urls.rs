@@ -1,9 +1,9 @@
 //! Validates URLs for a run, without connecting.
 
-use aftercommit::PRODUCTS;
-use aftercommit::core::settings::query_pairs;
+use aftercommit::core::driver::settings::query_pairs;
+use aftercommit::driver::PRODUCTS;
 #[cfg(feature = "kafka")]
-use aftercommit::kafka::internal::setting;
+use aftercommit::kafka::driver::setting;
 use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;

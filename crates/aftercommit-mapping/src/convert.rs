@@ -1,6 +1,6 @@
 //! Converts a part of a message to the value that a parameter binds.
 
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 
 use super::reader::{Found, Reader};
 use super::schema::{Temporal, Type};

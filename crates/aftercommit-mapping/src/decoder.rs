@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use aftercommit::Message;
 use aftercommit::core::BoxError;
-use aftercommit::core::body::json_text;
+use aftercommit::core::driver::body::json_text;
 use aftercommit_diagnostics::command::CommandError;
 use flate2::read::MultiGzDecoder;
 
@@ -129,7 +129,7 @@ impl Decoder {
 
     fn with_registry(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let json = self.registry.as_ref().map_or(Ok(None), |registry| registry.to_json(bytes));
-        json.map_err(|error| aftercommit::core::chain(&error))
+        json.map_err(|error| aftercommit::core::driver::chain(&error))
     }
 }
 

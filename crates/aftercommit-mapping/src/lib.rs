@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use aftercommit::core::MessageId;
-use aftercommit::core::cloud_events::Attributes;
-use aftercommit::core::dead_letter::readable;
-use aftercommit::core::identity::{Field, Resolved};
+use aftercommit::core::driver::cloud_events::Attributes;
+use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::core::driver::identity::{Field, Resolved};
 use aftercommit::{IdPolicy, IdSource, Message};
 
 pub use self::decoder::{Decoder, advice};

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
-use aftercommit::core::{MessageId, inert};
+use aftercommit::core::MessageId;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command;
 use parking_lot::Mutex;
 

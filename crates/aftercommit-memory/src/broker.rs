@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use aftercommit_core::driver::Progress;
 use aftercommit_core::{
-    Broker, BrokerError, Delay, Destination, Finding, History, Message, Outgoing, Progress, Publisher,
-    Source, SourceState, Subscription,
+    Broker, BrokerError, Delay, Destination, Finding, History, Message, Outgoing, Publisher, Source,
+    SourceState, Subscription,
 };
 
 use crate::config::{Distribution, Settings};

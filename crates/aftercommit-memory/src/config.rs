@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use aftercommit_core::{Delay, Settled};
 
-/// What moves the broker's [`Clock`](crate::Clock).
+/// What moves the broker's [`Clock`](crate::server::clock::Clock).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Time {
-    /// Only [`Clock::advance`](crate::Clock::advance).
+    /// Only [`Clock::advance`](crate::server::clock::Clock::advance).
     Virtual,
     /// Tokio's clock as well.
     Real,

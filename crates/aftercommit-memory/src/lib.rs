@@ -1,22 +1,24 @@
 //! An in-memory reference implementation of the `aftercommit-core` broker traits, for tests and experiments. Nothing is
 //! persisted.
 //!
-//! - Time is virtual by default ([`Settings::time`]): only [`Clock::advance`] moves it.
+//! - Time is virtual by default ([`Settings::time`]): only [`Clock::advance`](driver::Clock::advance) moves it.
 //! - [`MemoryBroker::depth`], [`messages`](MemoryBroker::messages) and [`events`](MemoryBroker::events) expose the
 //!   broker's state, and [`observe`](MemoryBroker::observe) reports changes as they happen.
 //! - [`cut_connections`](MemoryBroker::cut_connections), [`take_down`](MemoryBroker::take_down),
 //!   [`restart`](MemoryBroker::restart), [`stall`](MemoryBroker::stall) and [`lose_answers`](MemoryBroker::lose_answers)
 //!   simulate failures of the broker. [`disconnect`](MemoryBroker::disconnect), [`lose_next`](MemoryBroker::lose_next)
 //!   and [`abandon`](MemoryBroker::abandon) affect one [connection](MemoryBroker::connect).
-//! - [`Broken`] injects contract violations. A conformance suite that still passes with one enabled does not test that
+//! - [`Broken`](driver::Broken) injects contract violations. A conformance suite that still passes with one enabled does not test that
 //!   part of the contract.
 //!
 //! # Distribution
 //!
-//! A [`Distribution`] selects which source of a queue receives a message, and which broker a consumer appears to use.
+//! A [`Distribution`](driver::Distribution) selects which source of a queue receives a message, and which broker a consumer
+//! appears to use.
 //!
 //! ```
-//! use aftercommit_memory::{Distribution, MemoryBroker, Settings, Time};
+//! use aftercommit_memory::driver::Distribution;
+//! use aftercommit_memory::{MemoryBroker, Settings, Time};
 //!
 //! let settings = Settings { time: Time::Real, ..Settings::default() };
 //! let broker = MemoryBroker::with_distribution(settings, Distribution::Partitioned(4));
@@ -52,6 +54,7 @@
 mod acker;
 mod broker;
 mod config;
+pub mod driver;
 mod message;
 mod progress;
 mod publisher;
@@ -59,11 +62,5 @@ mod server;
 mod source;
 mod topology;
 
-pub use broker::control::Loss;
 pub use broker::{MemoryBroker, connect};
-pub use config::{Distribution, Settings, Time};
-pub use server::activity::{Activity, Change, ClientId, MessageState, QueueKind, QueuedMessage};
-pub use server::broken::Broken;
-pub use server::clock::Clock;
-pub use server::event::{Event, Position};
-pub use server::queue::{Depth, Limit, Overflow};
+pub use config::{Settings, Time};

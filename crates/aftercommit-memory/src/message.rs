@@ -19,7 +19,8 @@ impl State {
             position: self.distribution.has_positions().then(|| position.to_string()),
         };
         // Positions start again in each process.
-        message.published_at = self.distribution.has_positions().then(aftercommit_core::environment::now_utc);
+        message.published_at =
+            self.distribution.has_positions().then(aftercommit_core::driver::environment::now_utc);
         let commands = std::mem::take(&mut message.commands);
         if self.is(Broken::CommandsSent) {
             message.commands = commands;

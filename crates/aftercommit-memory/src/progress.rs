@@ -1,7 +1,8 @@
 //! Reports a subscription's lag and progress as the emulated broker does.
 
-use aftercommit_core::progress::Position;
-use aftercommit_core::{BrokerError, Progress};
+use aftercommit_core::BrokerError;
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::progress::Position;
 
 use crate::config::Distribution;
 use crate::server::partition::PartitionId;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial;
-use aftercommit_memory::Distribution;
+use aftercommit_memory::driver::Distribution;
 use test_support::memory;
 
 fn main() -> ExitCode {

@@ -1,8 +1,9 @@
 //! What a mirror requires of its table, and what it warns of.
 
 use aftercommit::Subscription;
-use aftercommit::core::{StoreError, inert};
-use aftercommit::inbox::Session as _;
+use aftercommit::core::StoreError;
+use aftercommit::core::driver::inert;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
 

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use aftercommit::core::{Signal, inert};
+use aftercommit::core::Signal;
+use aftercommit::core::driver::inert;
 use aftercommit::inbox::{Health, InboxStore};
 use aftercommit::{Broker, Consumer, Message, Subscription};
 use aftercommit_diagnostics::command::CommandError;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit::inbox::Session as _;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_mapping::Decoder;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use aftercommit::Message;
 use aftercommit::core::HeaderValue;
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use aftercommit_mapping::json::object;
 use aftercommit_mapping::json::object::Object;
 use aftercommit_mapping::schema::Schema;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use aftercommit::core::facts::Loss;
-use aftercommit::core::{BoxError, Broker, Signal, StoreError, inert};
-use aftercommit::inbox::Session as _;
+use aftercommit::core::driver::facts::Loss;
+use aftercommit::core::driver::inert;
+use aftercommit::core::{BoxError, Broker, Signal, StoreError};
+use aftercommit::inbox::driver::Session as _;
 use aftercommit::{Health, Subscription};
-use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_diagnostics::describe;
+use aftercommit_diagnostics::{command, describe};
 use async_trait::async_trait;
 use metrics::gauge;
 use time::OffsetDateTime;

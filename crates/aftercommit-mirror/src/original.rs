@@ -1,6 +1,6 @@
 //! Which table a source's events are from. Topic routing can put those of several tables, with equal keys, into one source.
 
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

@@ -4,7 +4,7 @@ mod original;
 
 use std::time::Duration;
 
-use aftercommit::inbox::Session as _;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::{BatchHandler as _, FailureClass, Subscription};
 use aftercommit_mapping::Decoder;
@@ -14,8 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::original::{KEYS, OTHER_TABLE, Original, Workload};
 use super::check::scope;
 use super::handler::MirrorHandler;
-use super::maintenance::Maintenance;
-use super::maintenance::Pass;
+use super::maintenance::{Maintenance, Pass};
 use super::state::{Deferred, KEY_CHANGE, OVERFLOW, parse};
 use super::{Mirror, MirrorStore};
 #[cfg(any(feature = "postgres", feature = "mysql"))]

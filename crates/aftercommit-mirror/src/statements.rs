@@ -1,6 +1,6 @@
 //! Writes the changes of distinct rows with set-based statements, all or none.
 
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use aftercommit_diagnostics::describe;
 use aftercommit_mapping::MAX_QUOTED;
 use smol_str::SmolStr;

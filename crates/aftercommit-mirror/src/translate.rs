@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use aftercommit_diagnostics::command::MAX_CELL;
 use aftercommit_mapping::{MAX_QUOTED, Value};
 use smol_str::SmolStr;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use aftercommit::admin::Admin;
 use aftercommit::admin::status::Kind::{MirrorDiffers, Unknown};
-use aftercommit::core::facts::{Loss, LossKind};
-use aftercommit::inbox::control::facts::RecordedLoss;
+use aftercommit::core::driver::facts::{Loss, LossKind};
+use aftercommit::inbox::driver::control::facts::RecordedLoss;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit::core::inert;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command;
 use smol_str::SmolStr;
 use time::OffsetDateTime;

@@ -3,8 +3,9 @@
 use std::fmt::Display;
 use std::sync::Once;
 
-use aftercommit_core::envelope::header;
-use aftercommit_core::{Destination, EventType, IdError, Message, MessageId, handling, inert};
+use aftercommit_core::driver::envelope::header;
+use aftercommit_core::driver::inert;
+use aftercommit_core::{Destination, EventType, IdError, Message, MessageId, handling};
 
 /// In bytes.
 const MAX_AGGREGATE_ID: usize = 255;
@@ -283,7 +284,7 @@ mod tests {
         let inherited = async |handled: &str, event: Event| {
             let mut message = Message::default();
             message.correlation_id = Some(handled.to_owned());
-            handling::Handling::new(&[&message], false)
+            aftercommit_core::driver::handling::Handling::new(&[&message], false)
                 .scope(async { event.inherited_correlation_id() })
                 .await
         };

@@ -13,17 +13,20 @@
 //! - [`OutboxAdmin`] lets operators list, retry and discard events.
 //!
 //! An event is published at least once, always with the same id, so consumers need an inbox to deduplicate it.
+//!
+//! [`driver`] has the types that only a store needs, and is exempt from semver.
 
 pub mod admin;
+pub mod driver;
 mod error;
 mod event;
 mod lane;
 mod metrics;
 mod order;
 mod relay;
-pub mod routes;
+mod routes;
 mod sender;
-pub mod store;
+mod store;
 
 pub use crate::metrics::name as metric;
 pub use admin::OutboxAdmin;
@@ -33,8 +36,5 @@ pub use lane::failed::Failed;
 pub use order::{Order, Orders};
 pub use relay::Relay;
 pub use relay::health::Health;
-pub use relay::running::{Running, WakeHandle};
-pub use store::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, HasOutbox, OutboxStore, Place, Token, Unsent,
-    Verdict,
-};
+pub use relay::running::Running;
+pub use store::{Cancellation, OutboxStore};

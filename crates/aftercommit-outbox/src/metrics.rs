@@ -24,7 +24,7 @@ pub mod name {
     pub const PENDING: &str = "aftercommit_outbox_pending";
     /// Gauge of failed events, which need an operator.
     pub const FAILED: &str = "aftercommit_outbox_failed";
-    /// Gauge of [`Backlog::oldest`](crate::Backlog::oldest), in seconds.
+    /// Gauge of [`Backlog::oldest`](crate::store::Backlog::oldest), in seconds.
     pub const OLDEST: &str = "aftercommit_outbox_oldest_seconds";
 }
 

@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::target::DestinationLimit;
+use aftercommit_core::driver::target::DestinationLimit;
 use aftercommit_core::{Broker, Subscription};
 
 use crate::error::RelayError;
@@ -267,7 +267,7 @@ impl<S: OutboxStore> Relay<S> {
     }
 
     /// Names the PostgreSQL broker that this outbox was published to before. The relay then starts only once that is
-    /// [closed](aftercommit_core::handover), and until then fails with the retryable [`RelayError::OtherBroker`].
+    /// [closed](aftercommit_core::driver::handover), and until then fails with the retryable [`RelayError::OtherBroker`].
     #[must_use]
     pub fn previous_broker(mut self, broker: Arc<dyn Broker>) -> Self {
         self.previous_broker = Some(broker);

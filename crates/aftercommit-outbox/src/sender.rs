@@ -17,7 +17,7 @@ pub(crate) mod unroutable;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::backoff::delay;
+use aftercommit_core::driver::backoff::delay;
 use aftercommit_core::{Publisher, Signal};
 use metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};

@@ -5,8 +5,8 @@ pub(crate) mod erased;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::envelope::header;
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::envelope::header;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError, Subscription};
 use async_trait::async_trait;
 use time::OffsetDateTime;

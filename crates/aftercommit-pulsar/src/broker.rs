@@ -1,10 +1,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::Progress;
 use aftercommit_core::history::Partition;
 use aftercommit_core::{
     BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
-    Progress, Publisher, Source, SourceState, Subscription,
+    Publisher, Source, SourceState, Subscription,
 };
 use async_trait::async_trait;
 use pulsar::TokioExecutor;

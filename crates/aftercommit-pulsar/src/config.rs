@@ -13,7 +13,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::settings::between;
+use aftercommit_core::driver::settings::between;
 use aftercommit_core::{ConfigError, Secret};
 
 pub(crate) use namespace::is_part;

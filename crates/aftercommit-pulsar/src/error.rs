@@ -3,7 +3,7 @@
 use std::io;
 
 use aftercommit_core::BrokerError;
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
 use pulsar::Error;
 use pulsar::error::{
     AuthenticationError, ConnectionError, ConsumerError, ProducerError, ServiceDiscoveryError,

@@ -18,10 +18,9 @@ mod acker;
 mod broker;
 mod client;
 mod config;
+pub mod driver;
 mod entry_id;
 mod error;
-#[doc(hidden)]
-pub mod internal;
 mod message;
 mod publisher;
 mod source;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::headers::json::{self, TooDeep};
+use aftercommit_core::driver::headers::json::{self, TooDeep};
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{at_most, between, millis, number};
+use aftercommit_core::driver::settings::{at_most, between, millis, number};
 
 /// Validated settings.
 ///

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{
     Backlog, Batch, Capabilities, Delay, Delivery, Hint, Order, Redelivered, Settled, Signal, Source,
     SourceError, Subscription,

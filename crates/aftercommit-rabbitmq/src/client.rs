@@ -173,7 +173,6 @@ impl std::fmt::Debug for Client {
 /// # Cancel safety
 ///
 /// Cancel safe: the connection attempt is aborted.
-#[doc(hidden)]
 pub async fn open_for_lab(config: &Config) -> Result<lapin::Result<Client>, BrokerError> {
     let tls = tls_connector(config).await?.map(Arc::new);
     let hosts = config.hosts.in_order();

@@ -24,6 +24,9 @@ mod source;
 mod topology;
 
 pub use broker::{RabbitMq, connect};
-#[doc(hidden)]
-pub use client::{Client as LabClient, open_for_lab};
 pub use config::{Config, QueueType, Sasl};
+
+/// The connection, for aftercommit's own lab. **This module is exempt from semver.**
+pub mod driver {
+    pub use crate::client::{Client as LabClient, open_for_lab};
+}

@@ -7,7 +7,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::settings::{self, between};
+use aftercommit_core::driver::settings::{self, between};
 use aftercommit_core::{ConfigError, Secret};
 
 use crate::name::resource_name;

@@ -1,7 +1,7 @@
 //! The errors of the gRPC and administration clients.
 
 use aftercommit_core::BrokerError;
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
 
 use crate::client::proto::code;
 

@@ -27,9 +27,8 @@ mod topology;
 pub use broker::{RocketMq, connect};
 pub use config::{Config, IdFrom};
 
-/// The clients, for aftercommit's own lab, benchmark and tests. They are not part of the stable API.
-#[doc(hidden)]
-pub mod internal {
+/// The clients, for aftercommit's own lab, benchmark and tests. **This module is exempt from semver.**
+pub mod driver {
     pub use crate::client::{BrokerRoute, Client, Member, Route, Session, proto};
     pub use crate::error::ClientError;
     pub use crate::topology::{Admin, Names, Subscribed};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::driver::dead_letter::ordering_key;
 use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
 use bytes::Bytes;

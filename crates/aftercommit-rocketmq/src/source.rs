@@ -19,7 +19,7 @@ mod supervisor;
 
 use std::sync::Arc;
 
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::source::LossRecorder;
 use aftercommit_core::{
     Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source,
     SourceError, Subscription,

@@ -1,8 +1,8 @@
 //! The audit log in `inbox_audit` and `inbox_discards`.
 
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress, Status};
+use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress, Status};
 
 use crate::executor::{Database, Durability, Row, list, or_null};
 use crate::syntax::row_limit;

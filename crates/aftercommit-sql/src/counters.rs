@@ -2,10 +2,10 @@
 //!
 //! A start also sets `last_failed_at`, because a crash leaves no later chance to. A prune therefore keeps the count of a crash loop.
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::Failures;
-use aftercommit_inbox::store::Counters;
+use aftercommit_inbox::driver::Failures;
+use aftercommit_inbox::driver::store::Counters;
 
 use crate::executor::{Dialect, Durability, Executor, list};
 use crate::session::claim_results;

@@ -1,7 +1,7 @@
 //! The record of each subscription in `inbox_deployments`, and the ids to rebuild in `inbox_rebuilds`.
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::deployment::Deployment;
+use aftercommit_inbox::driver::deployment::Deployment;
 
 use crate::executor::{Database, Durability, Executor, Row, list};
 use crate::names::{is_own_table, quoted};

@@ -2,8 +2,9 @@
 
 use std::time::SystemTime;
 
-use aftercommit_core::headers::json;
-use aftercommit_core::{Fault, StoreError, trace};
+use aftercommit_core::driver::headers::json;
+use aftercommit_core::driver::trace;
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::Event;
 use time::OffsetDateTime;
 

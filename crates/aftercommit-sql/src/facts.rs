@@ -3,10 +3,10 @@
 pub(crate) mod conditions;
 pub(crate) mod read;
 
-use aftercommit_core::facts::{Loss, LossKind, RelayHeartbeat};
+use aftercommit_core::driver::facts::{Loss, LossKind, RelayHeartbeat};
 use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::control::Instance;
-use aftercommit_inbox::control::facts::RecordedLoss;
+use aftercommit_inbox::driver::control::Instance;
+use aftercommit_inbox::driver::control::facts::RecordedLoss;
 
 use crate::executor::{Database, Dialect, Durability, list};
 

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use aftercommit_inbox::Fault;
+use aftercommit_core::Fault;
 use sqlx::error::DatabaseError;
 
 /// Classifies errors that carry no database error code.
@@ -45,12 +45,12 @@ pub(crate) fn classify_chain(
     None
 }
 
-/// Reports the lock timeout of a claim or a lease acquisition as [`ClaimHeld`](aftercommit_inbox::store::ClaimHeld).
+/// Reports the lock timeout of a claim or a lease acquisition as [`ClaimHeld`](aftercommit_inbox::driver::store::ClaimHeld).
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) fn claim_error(
     error: aftercommit_core::StoreError,
     is_lock_timeout: fn(&sqlx::Error) -> bool,
 ) -> aftercommit_core::StoreError {
     let is_held = error.source().and_then(|source| source.downcast_ref()).is_some_and(is_lock_timeout);
-    if is_held { error.with_source(aftercommit_inbox::store::ClaimHeld::default()) } else { error }
+    if is_held { error.with_source(aftercommit_inbox::driver::store::ClaimHeld::default()) } else { error }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State, Summary};
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, State, Summary};
 
 use crate::executor::{self, Database, Dialect, Row};
 use crate::progress;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
 use sqlx::{FromRow, Row};
 
 use crate::clock::Clock;

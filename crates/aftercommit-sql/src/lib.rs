@@ -32,7 +32,7 @@
 //! # Startup checks
 //! `check` rejects:
 //!
-//! - A missing table, tables of another schema version, and a role without a [worker](aftercommit_inbox::admin::Role)'s privileges.
+//! - A missing table, tables of another schema version, and a role without a [worker](aftercommit_inbox::driver::admin::Role)'s privileges.
 //!   The error then ends with the `GRANT` that provides all of them.
 //! - On PostgreSQL: `fsync`, `full_page_writes` or `synchronous_commit` off; `synchronous_commit = local` with
 //!   synchronous standbys; unlogged tables; standbys; read-only transactions; encodings other than
@@ -64,6 +64,7 @@ mod counters;
 mod deployments;
 #[cfg(feature = "_database")]
 mod dialect;
+pub mod driver;
 #[cfg(feature = "_database")]
 mod durability;
 mod encode;
@@ -129,17 +130,14 @@ mod verifying;
 #[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
 #[cfg(feature = "sqlx-mysql")]
-pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions, MySqlSession};
-#[cfg(feature = "sqlx-postgres")]
-#[doc(hidden)]
-pub use dialect::postgres::notifier::PgNotifier;
+pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions};
 #[cfg(feature = "pgqueue")]
 pub use dialect::postgres::pgqueue;
 #[cfg(feature = "sqlx-postgres")]
-pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
+pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions};
 #[cfg(feature = "sqlx-sqlite")]
 pub use dialect::sqlite::{
-    SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession, SqliteWriteTransaction,
+    SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteWriteTransaction,
 };
 #[cfg(feature = "_database")]
 pub use durability::UnsafeSettings;
@@ -147,9 +145,3 @@ pub use outbox_sql::{OutboxSql, Statement};
 /// The version of sqlx whose connections handlers receive.
 #[cfg(feature = "_database")]
 pub use sqlx;
-#[cfg(feature = "sqlx-mysql")]
-pub use url::mysql_server;
-#[cfg(feature = "sqlx-postgres")]
-pub use url::postgres_server;
-#[cfg(feature = "sqlx-sqlite")]
-pub use url::sqlite_file;

@@ -3,8 +3,9 @@
 //! One migration reaches the current schema from any earlier one, or from none. It creates the tables that are missing as they were
 //! released, and then alters them, so a new schema and a migrated one are equal. A released file is never edited.
 
-use aftercommit_core::{Fault, StoreError, inert};
-use aftercommit_inbox::control::Instance;
+use aftercommit_core::driver::inert;
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::control::Instance;
 
 use crate::executor::Dialect;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
-use aftercommit_inbox::control::facts::EventBacklog;
-use aftercommit_outbox::Backlog;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::control::facts::EventBacklog;
+use aftercommit_outbox::driver::Backlog;
 
 use crate::executor::{Database, Dialect, Row};
 

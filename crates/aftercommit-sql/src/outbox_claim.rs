@@ -16,8 +16,9 @@
 
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{StoreError, chain, inert};
-use aftercommit_outbox::{ClaimRequest, Claimed, Token};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token};
 use async_trait::async_trait;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;

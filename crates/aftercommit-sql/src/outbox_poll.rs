@@ -5,8 +5,9 @@
 
 use std::error::Error as _;
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
-use aftercommit_outbox::ClaimRequest;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_outbox::driver::ClaimRequest;
 use tokio::time::error::Elapsed;
 
 use crate::executor::{Database, Dialect};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError, Subscription};
-use aftercommit_outbox::routes::RouteRecord;
+use aftercommit_outbox::driver::routes::RouteRecord;
 use async_trait::async_trait;
 use time::OffsetDateTime;
 

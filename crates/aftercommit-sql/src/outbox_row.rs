@@ -1,8 +1,8 @@
 //! Decodes outbox rows by column name, without relying on a column's type or encoding.
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::Claimed;
 use aftercommit_outbox::admin::{OutboxEntry, Status};
+use aftercommit_outbox::driver::Claimed;
 use bytes::Bytes;
 use time::OffsetDateTime;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Fault, StoreError};
-use aftercommit_inbox::retention::{ProgressReport, Recorded, SourceProgress};
+use aftercommit_inbox::driver::retention::{ProgressReport, Recorded, SourceProgress};
 
 use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Durability, Row, or_null};

@@ -11,7 +11,7 @@
 
 use aftercommit_core::{Fault, StoreError};
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
-use aftercommit_inbox::admin::Role;
+use aftercommit_inbox::driver::admin::Role;
 
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];

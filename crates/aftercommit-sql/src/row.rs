@@ -1,9 +1,9 @@
 //! Conversions between outbox events and their columns.
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::headers::json;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::headers::json;
 use aftercommit_core::{Fault, Headers, StoreError};
-use aftercommit_outbox::{Unsent, Verdict};
+use aftercommit_outbox::driver::{Unsent, Verdict};
 
 /// The header that carries the raw text of headers that cannot be parsed.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";

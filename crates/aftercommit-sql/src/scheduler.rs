@@ -6,8 +6,10 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
-use aftercommit_outbox::{Cancellation, ClaimRequest};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_outbox::Cancellation;
+use aftercommit_outbox::driver::ClaimRequest;
 
 use crate::executor::{Database, Dialect, Durability, Row, list};
 

@@ -18,7 +18,7 @@
 //! # }
 //! ```
 
-mod driver;
+pub(crate) mod driver;
 mod nesting;
 mod stack;
 
@@ -33,7 +33,7 @@ use sea_orm::{
     Value,
 };
 
-pub use self::driver::Driver;
+pub(crate) use self::driver::Driver;
 use self::stack::{Savepoint, Shared};
 use crate::outbox_sql::{self, Backend};
 

@@ -1,7 +1,6 @@
 //! Session state, savepoint checks and rollbacks that the dialects share.
 
-use aftercommit_core::MessageId;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, MessageId, StoreError};
 use sqlx::{Database, Executor};
 use sqlx_core::transaction::TransactionManager;
 

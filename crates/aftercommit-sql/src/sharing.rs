@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
-use aftercommit_inbox::control::Instance;
-use aftercommit_inbox::store::SharedState;
-use aftercommit_outbox::WakeHandle;
+use aftercommit_inbox::driver::control::Instance;
+use aftercommit_inbox::driver::store::SharedState;
+use aftercommit_outbox::driver::WakeHandle;
 use parking_lot::Mutex;
 use sqlx::Pool;
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ pub(crate) struct Sharing {
     wake_ups: watch::Sender<()>,
     /// Set when the schema is known.
     #[cfg(feature = "sqlx-postgres")]
-    pub(crate) notifier: std::sync::OnceLock<crate::PgNotifier>,
+    pub(crate) notifier: std::sync::OnceLock<crate::dialect::postgres::notifier::PgNotifier>,
 }
 
 impl Sharing {

@@ -29,7 +29,7 @@ pub(crate) struct Dialect {
 
 impl Dialect {
     /// An expression on a row of the inbox that is NULL unless the row is an inbox record. On MySQL, it may be the claim of a
-    /// [partly applied](aftercommit_inbox::store::PartlyApplied) message.
+    /// [partly applied](aftercommit_inbox::driver::store::PartlyApplied) message.
     pub(crate) const fn record(&self) -> &'static str {
         if self.is_mysql { "nullif(claim_token < 0, 1)" } else { "1" }
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::lease::LeaseKey;
+use aftercommit_inbox::driver::lease::LeaseKey;
 
 use crate::durability::own_write;
 use crate::executor::{Durability, Executor};

@@ -1,10 +1,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::sqlite::{version_finding, warn_if_outdated};
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::sqlite::{version_finding, warn_if_outdated};
 use aftercommit_core::{
     BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
-    Progress, Publisher, Source, SourceState, Subscription,
+    Publisher, Source, SourceState, Subscription,
 };
 use aftercommit_queue::topology::{self, missing};
 use aftercommit_queue::{Mode, QueuePublisher, QueueSource};

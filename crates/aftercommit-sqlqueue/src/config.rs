@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::between;
+use aftercommit_core::driver::settings::between;
 use aftercommit_queue::Settings;
 
 /// Settings of a queue in an SQLite file.

@@ -1,6 +1,6 @@
 //! Converts table rows to messages.
 
-use aftercommit_core::headers::json;
+use aftercommit_core::driver::headers::json;
 use aftercommit_core::{Headers, Message, Origin};
 use bytes::Bytes;
 use sqlx::Row as _;

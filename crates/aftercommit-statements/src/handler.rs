@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use aftercommit::core::handling::{is_rebuilding, record_append};
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::sql::sqlx;

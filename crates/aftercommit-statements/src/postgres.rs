@@ -6,10 +6,10 @@ mod types;
 
 use aftercommit::Consumer;
 use aftercommit::core::StoreError;
-use aftercommit::inbox::{InboxStore as _, Session as _};
-use aftercommit::sql::PgInbox;
-use aftercommit::sql::sqlx;
+use aftercommit::inbox::InboxStore as _;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError};
+use aftercommit::sql::{PgInbox, sqlx};
 use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::error_code;
 use aftercommit_mapping::Value;

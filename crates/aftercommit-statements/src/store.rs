@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::{InboxStore, Session as _};
+use aftercommit::inbox::InboxStore;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit::{Consumer, FailureClass};
 use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_diagnostics::describe;

@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_admin::status::{Monitor, Status};
-use aftercommit_core::{BoxError, Signal, inert};
+use aftercommit_core::driver::inert;
+use aftercommit_core::{BoxError, Signal};
 use aftercommit_inbox::metric;
 use axum::Router;
 use axum::extract::State;

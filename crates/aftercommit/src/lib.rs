@@ -97,7 +97,8 @@
 //! | A body format | [`Converter`] |
 //! | A broker | [`Broker`], [`Publisher`], [`Source`](aftercommit_core::Source), [`Acker`](aftercommit_core::Acker) |
 //! | A wrapper around a broker | [`BrokerWrapper`](aftercommit_core::BrokerWrapper) |
-//! | A database | [`inbox::InboxStore`], [`inbox::Session`], [`inbox::RetentionStore`], [`inbox::LeaseStore`], [`SequenceStore`], [`outbox::OutboxStore`], [`outbox::HasOutbox`] |
+//!
+//! The interface of a store is in the [`driver`] modules, which are exempt from semver.
 //!
 //! # Features
 //!
@@ -122,7 +123,7 @@
 //! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with a database's feature |
 //! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
-//! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
+//! | `otel` | [W3C trace context](aftercommit_core::driver::trace) from the producer to the handler, with tracing-opentelemetry |
 //! | `testing` | [`testing`]: runs a [`Service`] in a test, without a broker |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 //! | `console` | [`console`](mod@console): the web console as an axum router |
@@ -150,6 +151,7 @@
 )]
 
 mod connect;
+pub mod driver;
 #[cfg(feature = "endpoints")]
 pub mod endpoints;
 mod service;
@@ -200,7 +202,5 @@ pub use aftercommit_inbox::{
     shutdown_signal, typed, typed_batch_fn, typed_fn, typed_with, typed_with_fn,
 };
 pub use aftercommit_outbox::Event;
-pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};
-#[doc(hidden)]
-pub use service::program;
+pub use connect::{ConnectError, connect};
 pub use service::{Service, ServiceError, ServiceHandle};

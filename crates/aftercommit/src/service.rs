@@ -4,7 +4,7 @@ mod defaults;
 mod error;
 mod handle;
 mod probe;
-pub mod program;
+pub(crate) mod program;
 mod retry;
 mod run;
 mod start;
@@ -13,11 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Broker, Secret, Subscription};
-use aftercommit_inbox::deployment::Queues;
+use aftercommit_inbox::driver::deployment::Queues;
+use aftercommit_inbox::driver::store::IntoInbox;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
-use aftercommit_inbox::store::IntoInbox;
 use aftercommit_inbox::{Consumer, Handler, InboxStore, shutdown_signal};
-use aftercommit_outbox::{HasOutbox, Relay, RelayError};
+use aftercommit_outbox::driver::HasOutbox;
+use aftercommit_outbox::{Relay, RelayError};
 
 pub use self::error::ServiceError;
 pub use self::handle::ServiceHandle;
@@ -36,7 +37,7 @@ use crate::endpoints::{Endpoints, InstallError};
 /// use aftercommit::{Router, Service, Subscription};
 ///
 /// # async fn example<S>(store: S, router: Router<S>) -> Result<(), Box<dyn std::error::Error>>
-/// # where S: InboxStore + Clone + aftercommit::outbox::HasOutbox {
+/// # where S: InboxStore + Clone + aftercommit::outbox::driver::HasOutbox {
 /// let orders = Subscription::topic("shipping", "orders")?.ordered();
 /// Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
 /// # Ok(()) }

@@ -25,13 +25,15 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Destination, EventType, Message};
-use aftercommit_inbox::failures::{Query, Scope, State, StoredFailures};
-use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::driver::failures::Scope;
+use aftercommit_inbox::driver::test_mode;
 #[doc(inline)]
-pub use aftercommit_inbox::test_mode::Outcome;
-use aftercommit_inbox::{InboxStore, json, test_mode};
+pub use aftercommit_inbox::driver::test_mode::Outcome;
+use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
+use aftercommit_inbox::{InboxStore, json};
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
-use aftercommit_outbox::{HasOutbox, OutboxAdmin, OutboxStore as _};
+use aftercommit_outbox::driver::HasOutbox;
+use aftercommit_outbox::{OutboxAdmin, OutboxStore as _};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};

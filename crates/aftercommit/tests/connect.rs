@@ -1,6 +1,7 @@
 //! A URL selects a broker, or fails with an error that names the fix.
 
-use aftercommit::{ConnectError, PRODUCTS, connect};
+use aftercommit::driver::PRODUCTS;
+use aftercommit::{ConnectError, connect};
 
 async fn refused(url: &str) -> Option<ConnectError> {
     connect(url).await.err()
@@ -47,7 +48,7 @@ async fn unencoded_password_is_explained_and_not_shown() {
         let text = refused(&format!("amqp://user:{password}@host/v")).await.unwrap().to_string();
         assert!(text.contains("%2F") && !text.contains("hun") && !text.contains("er2"), "{text}");
     }
-    aftercommit::product_of("amqp://user:a%2Fb@host/v@1?heartbeat=5").unwrap();
+    aftercommit::driver::product_of("amqp://user:a%2Fb@host/v@1?heartbeat=5").unwrap();
 }
 
 /// Commas separate hosts, and can also occur in a password.
@@ -65,7 +66,7 @@ async fn unencoded_password_before_a_host_list_is_explained_and_not_shown() {
     for url in
         ["kafka://one,two:9093", "kafka://one:9092,two", "kafkas://user:a%2Fb,c@one:9092,two:9093?drain=5"]
     {
-        assert_eq!(aftercommit::product_of(url).unwrap().name, "kafka", "{url}");
+        assert_eq!(aftercommit::driver::product_of(url).unwrap().name, "kafka", "{url}");
     }
 }
 
@@ -94,7 +95,7 @@ async fn unavailable_pulsar_is_named_without_its_token() {
         assert!(!text.contains("hunter2"), "{url}: {text}");
     }
     for url in ["pulsar://one,two:7/shop/eu", "pulsar+ssl://one?token=hunter2&subscription_type=key_shared"] {
-        assert_eq!(aftercommit::product_of(url).unwrap().name, "pulsar", "{url}");
+        assert_eq!(aftercommit::driver::product_of(url).unwrap().name, "pulsar", "{url}");
     }
 }
 
@@ -103,7 +104,7 @@ async fn unavailable_pulsar_is_named_without_its_token() {
 async fn unavailable_rocketmq_is_named_without_its_secret_key() {
     let text = refused("rocketmq://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
-    assert_eq!(aftercommit::product_of("rocketmqs://one,two:7?fifo=true").unwrap().name, "rocketmq");
+    assert_eq!(aftercommit::driver::product_of("rocketmqs://one,two:7?fifo=true").unwrap().name, "rocketmq");
 }
 
 #[tokio::test]

@@ -7,7 +7,8 @@
     feature = "rocketmq"
 ))]
 
-use aftercommit::{kafka, product_of, pulsar, rabbitmq, rocketmq, sql};
+use aftercommit::driver::product_of;
+use aftercommit::{kafka, pulsar, rabbitmq, rocketmq, sql};
 use proptest::prelude::*;
 
 const SCHEMES: [&str; 7] = ["amqp", "amqps", "kafka", "pulsar", "rocketmq", "postgres", "sqlqueue"];
@@ -19,7 +20,7 @@ fn errors(url: &str) -> String {
         kafka::Config::new(url).err(),
         pulsar::Config::new(url).err(),
         rocketmq::Config::new(url).err(),
-        sql::postgres_server(url).err(),
+        sql::driver::postgres_server(url).err(),
     ];
     let own = product_of(url).err().filter(|_| !url.starts_with("sqlqueue"));
     format!("{errors:?} {own:?}")

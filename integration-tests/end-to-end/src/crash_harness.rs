@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{FaultyHandler, FaultyStore, Script, Seam};
-use aftercommit_conformance::inbox::{Effect, InboxSandbox};
-use aftercommit_conformance::poll::Pacer;
+use aftercommit_conformance::driver::faults::{FaultyHandler, FaultyStore, Script, Seam};
+use aftercommit_conformance::driver::inbox::{Effect, InboxSandbox};
+use aftercommit_conformance::driver::poll::Pacer;
 use aftercommit_core::{BoxError, Failure, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore};
 use async_trait::async_trait;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::InboxFixture as _;
+use aftercommit_conformance::driver::inbox::InboxFixture as _;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_end_to_end::metrics::Metrics;

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use aftercommit_core::{ConsumerName, Finding};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, State, Summary};
-use aftercommit_inbox::{InboxAdmin, StoreError};
+use aftercommit_core::{ConsumerName, Finding, StoreError};
+use aftercommit_inbox::driver::InboxAdmin;
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, Role, State, Summary};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 

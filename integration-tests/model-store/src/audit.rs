@@ -1,6 +1,6 @@
 //! The audit log.
 
-use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress, Status};
+use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress, Status};
 
 use crate::engine::Engine;
 use crate::error::Executed;

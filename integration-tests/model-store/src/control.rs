@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::facts::Loss;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
-use aftercommit_inbox::control::facts::{Backlogs, RecordedLoss, Reports};
-use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
-use aftercommit_inbox::deployment::Deployment;
+use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
+use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports};
+use aftercommit_inbox::driver::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+use aftercommit_inbox::driver::deployment::Deployment;
 use async_trait::async_trait;
 
 use crate::engine::Engine;

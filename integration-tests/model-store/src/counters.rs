@@ -1,7 +1,7 @@
 //! The statements of the failure and start counters.
 
-use aftercommit_inbox::Failures;
-use aftercommit_inbox::store::Counters;
+use aftercommit_inbox::driver::Failures;
+use aftercommit_inbox::driver::store::Counters;
 
 use crate::engine::Engine;
 use crate::error::Executed;

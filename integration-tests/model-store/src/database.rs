@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_inbox::admin::InboxEntry;
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::driver::admin::InboxEntry;
+use aftercommit_inbox::letters::State;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use crate::ClientId;
-use crate::admin;
 use crate::engine::Change;
 use crate::failures::table::rows_of;
 use crate::rows::FailureRow;
 use crate::server::Server;
 use crate::store::ModelStore;
+use crate::{ClientId, admin};
 
 /// One round trip to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

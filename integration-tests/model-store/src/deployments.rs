@@ -1,7 +1,7 @@
 //! The record of deployments, and the ids to rebuild.
 
 use aftercommit_core::{ConsumerName, Fault, StoreError};
-use aftercommit_inbox::deployment::Deployment;
+use aftercommit_inbox::driver::deployment::Deployment;
 
 use crate::engine::Engine;
 use crate::error::Executed;

@@ -3,7 +3,7 @@
 use std::error::Error as _;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::store::ClaimHeld;
+use aftercommit_inbox::driver::store::ClaimHeld;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {

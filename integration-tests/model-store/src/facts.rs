@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::facts::{Loss, LossKind};
-use aftercommit_inbox::control::facts::{Backlogs, KnownSource, RecordedLoss, Reports, StoredBacklog};
+use aftercommit_core::driver::facts::{Loss, LossKind};
+use aftercommit_inbox::driver::control::facts::{
+    Backlogs, KnownSource, RecordedLoss, Reports, StoredBacklog,
+};
 
 use crate::engine::Engine;
 use crate::error::Executed;

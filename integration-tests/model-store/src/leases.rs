@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
-use aftercommit_inbox::{LeaseStore, StoreError};
+use aftercommit_core::StoreError;
+use aftercommit_inbox::driver::LeaseStore;
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::store::CLAIM_LOCK_TIMEOUT;
 use async_trait::async_trait;
 
 use crate::connection::Connection;

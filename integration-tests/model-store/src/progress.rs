@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::{ProgressReport, Recorded, SourceProgress};
+use aftercommit_inbox::driver::retention::{ProgressReport, Recorded, SourceProgress};
 use time::OffsetDateTime;
 
 use crate::engine::Engine;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::{RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::driver::RetentionStore;
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use async_trait::async_trait;
 
 use crate::engine::Engine;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass, MessageId};
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{KeyId, Scope, State, Trigger};
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{KeyId, Scope, Trigger};
+use aftercommit_inbox::letters::State;
 use bytes::Bytes;
 use time::OffsetDateTime;
 

@@ -1,7 +1,8 @@
 //! The last applied event of each aggregate.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::{Advance, SequenceStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::SequenceStore;
+use aftercommit_inbox::driver::Advance;
 use async_trait::async_trait;
 
 use crate::connection::Connection;

@@ -57,7 +57,7 @@ impl Call {
     }
 }
 
-/// A [`Session`](aftercommit_inbox::Session) of a [`ModelStore`](crate::ModelStore). Dropping it rolls its transaction back.
+/// A [`Session`](aftercommit_inbox::driver::Session) of a [`ModelStore`](crate::ModelStore). Dropping it rolls its transaction back.
 #[derive(Debug)]
 pub struct ModelSession {
     pub(crate) connection: Connection,

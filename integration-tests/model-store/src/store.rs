@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::store::SharedState;
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::driver::store::SharedState;
 use async_trait::async_trait;
 use time::OffsetDateTime;
 use tokio::sync::Semaphore;

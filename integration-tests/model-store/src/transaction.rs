@@ -1,10 +1,10 @@
 //! [`Session`]: the claims, the proof and the end of a handler's transaction.
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, Counters, NextClaim};
-use aftercommit_inbox::{Failures, Session};
+use aftercommit_inbox::driver::failures::FailureSession;
+use aftercommit_inbox::driver::store::{BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
 use crate::connection::Connection;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{FailureClass, Settled};
-use aftercommit_inbox::failures::State;
-use aftercommit_memory::{Distribution, QueueKind};
+use aftercommit_inbox::letters::State;
+use aftercommit_memory::driver::{Distribution, QueueKind};
 
 use crate::history::{Call, Event, Kind, Step};
 use crate::scenario::Scenario;

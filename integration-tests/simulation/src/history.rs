@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, Settled};
-use aftercommit_inbox::failures::State;
-use aftercommit_memory::QueueKind;
+use aftercommit_inbox::letters::State;
+use aftercommit_memory::driver::QueueKind;
 
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Settings;

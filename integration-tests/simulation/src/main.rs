@@ -16,7 +16,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{BoxError, chain};
+use aftercommit_core::BoxError;
+use aftercommit_core::driver::chain;
 use clap::Parser;
 use parking_lot::Mutex;
 

@@ -13,7 +13,8 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxError, Broker as _, Destination, Outgoing, environment};
+use aftercommit_core::driver::environment;
+use aftercommit_core::{BoxError, Broker as _, Destination, Outgoing};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

@@ -6,7 +6,7 @@ pub(crate) mod traffic;
 
 use std::time::Duration;
 
-use aftercommit_memory::Distribution;
+use aftercommit_memory::driver::Distribution;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 

@@ -1,7 +1,7 @@
 //! A loss recorder whose database is unavailable until a test says otherwise.
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder;
 use async_trait::async_trait;
 use tokio::sync::watch;
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part};
-use aftercommit_conformance::faults::{FaultyBroker, Script};
+use aftercommit_conformance::driver::faults::{FaultyBroker, Script};
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Hint, Settlement, Subscription};
-use aftercommit_memory::{Broken, Distribution, Limit, MemoryBroker, Overflow, Settings, Time};
+use aftercommit_memory::driver::{Broken, Distribution, Limit, Overflow};
+use aftercommit_memory::{MemoryBroker, Settings, Time};
 
 /// Creates a broker for each test.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part, as_text};
-use aftercommit_conformance::poll::Pacer;
+use aftercommit_conformance::driver::poll::Pacer;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{
     BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Outgoing, PublishError, Subscription,

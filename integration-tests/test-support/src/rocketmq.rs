@@ -14,7 +14,7 @@ use aftercommit_core::{
     BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Settlement, Subscription,
 };
 use aftercommit_rocketmq::Config;
-use aftercommit_rocketmq::internal::Names;
+use aftercommit_rocketmq::driver::Names;
 use async_trait::async_trait;
 use test_servers::services::rocketmq::Node;
 use time::format_description::well_known::Rfc3339;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::Row;
-use aftercommit_conformance::store::Attempts;
+use aftercommit_conformance::driver::outbox::Row;
+use aftercommit_conformance::driver::store::Attempts;
 use aftercommit_core::{BoxError, Broker};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use sqlx::{Database, Transaction};

@@ -27,32 +27,32 @@ pub use self::store::AnyStore;
 
 /// The inbox suite with failures at the broker. Its tests of leases, retention and pauses need [`AnyStore::full`].
 pub fn inbox(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
-    let mut trials = conformance::inbox::trials(broker, inbox_fixture);
-    trials.extend(conformance::inbox::lease_and_retention_trials(broker, inbox_fixture));
+    let mut trials = conformance::driver::inbox::trials(broker, inbox_fixture);
+    trials.extend(conformance::driver::inbox::lease_and_retention_trials(broker, inbox_fixture));
     trials
 }
 
 /// The inbox suite with failures in the database.
 pub fn stored_failures(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
-    conformance::inbox::stored_failure_trials(broker, inbox_fixture)
+    conformance::driver::inbox::stored_failure_trials(broker, inbox_fixture)
 }
 
 /// The store suite.
 pub fn store(fixture: &AnyStoreFixture) -> Vec<Trial> {
-    conformance::store::trials(&fixture.0)
+    conformance::driver::store::trials(&fixture.0)
 }
 
 /// The store's tests of sequences, which need [`AnyStore::full`].
 pub fn sequences(fixture: &AnyStoreFixture, broker: fn() -> Arc<dyn Broker>) -> Vec<Trial> {
-    conformance::store::sequence_trials(&fixture.0, broker)
+    conformance::driver::store::sequence_trials(&fixture.0, broker)
 }
 
 /// The outbox suite.
 pub fn outbox(fixture: &AnyOutboxFixture) -> Vec<Trial> {
-    conformance::outbox::trials(&fixture.0)
+    conformance::driver::outbox::trials(&fixture.0)
 }
 
 /// The relay suite.
 pub fn relay(broker: &Arc<dyn BrokerFixture>, fixture: &AnyOutboxFixture) -> Vec<Trial> {
-    conformance::relay::trials(broker, &fixture.0)
+    conformance::driver::relay::trials(broker, &fixture.0)
 }

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
+use aftercommit_conformance::driver::poll::Pacer;
 use tokio::time::{Instant, timeout};
 
 /// How long anything may take before a test fails.

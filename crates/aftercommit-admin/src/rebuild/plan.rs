@@ -2,7 +2,7 @@
 
 use aftercommit_core::history::Log;
 use aftercommit_core::{Broker, BrokerError, History, Subscription};
-use aftercommit_inbox::deployment::{Deployment, Stage};
+use aftercommit_inbox::driver::deployment::{Deployment, Stage};
 
 use super::{Rebuild, RebuildError};
 use crate::Admin;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::failures::{BLOCKED_AFTER, Blockage};
+use aftercommit_inbox::driver::failures::{BLOCKED_AFTER, Blockage};
 
 use super::{Finding, Kind, Reports};
 use crate::text::Number as _;
@@ -50,6 +50,6 @@ fn is_whole_source(reports: &Reports, blockage: &Blockage) -> bool {
 
 /// A heartbeat can report the activity from before a wait in the next minute.
 fn minutes_ago(reports: &Reports, age: Duration) -> u64 {
-    let reported_by = reports.now - age + aftercommit_core::facts::HEARTBEAT_INTERVAL;
+    let reported_by = reports.now - age + aftercommit_core::driver::facts::HEARTBEAT_INTERVAL;
     (reports.now.unix_timestamp() / 60).abs_diff(reported_by.unix_timestamp() / 60)
 }

@@ -1,6 +1,6 @@
 //! One thing that needs attention.
 
-use aftercommit_core::facts::Condition;
+use aftercommit_core::driver::facts::Condition;
 use time::OffsetDateTime;
 
 use super::Side;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_core::FailureStorage;
-use aftercommit_core::facts::{Condition, ConditionKind};
-use aftercommit_inbox::control::facts::KnownSource;
-use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
+use aftercommit_core::driver::facts::{Condition, ConditionKind};
+use aftercommit_inbox::driver::control::facts::KnownSource;
+use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
 use time::OffsetDateTime;
 
 use super::{Finding, Kind, Reports};

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_core::Subscription;
-use aftercommit_core::facts::{Loss, LossKind};
-use aftercommit_inbox::control::InstanceState;
-use aftercommit_inbox::control::facts::{RecordedLoss, StoredBacklog};
-use aftercommit_inbox::deployment::Stage;
-use aftercommit_inbox::failures::{BLOCKED_AFTER, State};
+use aftercommit_core::driver::facts::{Loss, LossKind};
+use aftercommit_inbox::driver::control::InstanceState;
+use aftercommit_inbox::driver::control::facts::{RecordedLoss, StoredBacklog};
+use aftercommit_inbox::driver::deployment::Stage;
+use aftercommit_inbox::driver::failures::BLOCKED_AFTER;
+use aftercommit_inbox::letters::State;
 use time::OffsetDateTime;
 
 use super::{Backlogs, Finding, Kind, Reports, blocked};
-use crate::UnreadSource;
 use crate::doctor::MIN_OVERDUE_SECONDS;
+use crate::sources::UnreadSource;
 use crate::text::{Age as _, Number as _, command};
 
 const MANY_WAITING: u64 = 1000;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::control::facts::Unreadable;
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::control::facts::Unreadable;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 

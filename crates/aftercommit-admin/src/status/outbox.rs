@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::ConditionKind;
-use aftercommit_inbox::control::facts::{EventBacklog, KnownRelay};
+use aftercommit_core::driver::facts::ConditionKind;
+use aftercommit_inbox::driver::control::facts::{EventBacklog, KnownRelay};
 use time::OffsetDateTime;
 
 use super::{Backlogs, Finding, Kind, Reports};

@@ -1,10 +1,11 @@
 //! Reads the facts, and ends the findings that only an operator can end.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::control::facts::RecordedLoss;
+use aftercommit_inbox::driver::control::facts::RecordedLoss;
 
 use super::{Backlogs, Reports, Status};
-use crate::{Admin, Recording, Role};
+use crate::recording::Recording;
+use crate::{Admin, Role};
 
 impl Admin {
     /// Returns what needs attention. It reads every stored message and unpublished event.
@@ -20,7 +21,7 @@ impl Admin {
         Ok(Status::of(&self.reports().await?, &backlogs))
     }
 
-    /// As [`ConsumerControl::reports`](aftercommit_inbox::control::ConsumerControl::reports).
+    /// As [`ConsumerControl::reports`](aftercommit_inbox::driver::control::ConsumerControl::reports).
     ///
     /// # Errors
     /// [`StoreError`] if the database is unavailable.
@@ -31,7 +32,7 @@ impl Admin {
         self.control.reports().await
     }
 
-    /// As [`ConsumerControl::backlogs`](aftercommit_inbox::control::ConsumerControl::backlogs).
+    /// As [`ConsumerControl::backlogs`](aftercommit_inbox::driver::control::ConsumerControl::backlogs).
     ///
     /// # Errors
     /// [`StoreError`] if the database is unavailable.

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use aftercommit::FailureClass;
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::failures::State;
-use aftercommit::inbox::failures::admin::Cursor;
-use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit::inbox::driver::failures::admin::Cursor;
+use aftercommit::inbox::letters::{DeadLetterFilter, State};
 use aftercommit_diagnostics::command::CommandError;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::core::{Binding, FailureStorage};
-use aftercommit::inbox::deployment::Deployment;
+use aftercommit::inbox::driver::deployment::Deployment;
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 

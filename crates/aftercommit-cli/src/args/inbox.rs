@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::admin::State;
+use aftercommit::inbox::driver::admin::State;
 use aftercommit_diagnostics::check_database_url;
 use aftercommit_diagnostics::command::CommandError;
 use clap::{Subcommand, ValueEnum};

@@ -173,7 +173,7 @@ impl ValueEnum for Broker {
 
 impl Broker {
     fn check_scheme(self, url: &str) -> Result<(), CommandError> {
-        let product = aftercommit::PRODUCTS.iter().find(|product| product.name == self.name);
+        let product = aftercommit::driver::PRODUCTS.iter().find(|product| product.name == self.name);
         let schemes = product.map(|product| product.schemes).unwrap_or_default();
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if schemes.contains(&scheme) {

@@ -1,7 +1,7 @@
 //! `audit --change`.
 
-use aftercommit::inbox::audit::{AuditEntry, AuditFilter, Discarded, Status};
-use aftercommit::inbox::control::ConsumerControl;
+use aftercommit::inbox::driver::audit::{AuditEntry, AuditFilter, Discarded, Status};
+use aftercommit::inbox::driver::control::ConsumerControl;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 

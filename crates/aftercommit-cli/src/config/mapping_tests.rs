@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use aftercommit::core::identity::{Field, Resolved};
+use aftercommit::core::driver::identity::{Field, Resolved};
 use aftercommit::core::{HeaderValue, MessageId};
 use aftercommit::{IdPolicy, IdSource, Message};
 use aftercommit_mapping::{Decoder, Mapped, Value};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use aftercommit::console::{Access, User};
 use aftercommit::core::Secret;
-use aftercommit::core::body::json_text;
+use aftercommit::core::driver::body::json_text;
 use aftercommit_diagnostics::command::CommandError;
 
 pub(super) const VARIABLE: &str = "AFTERCOMMIT_CONSOLE_CREDENTIALS";

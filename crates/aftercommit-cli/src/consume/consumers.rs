@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
+use aftercommit::core::driver::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit::core::{BoxFuture, Order};
-use aftercommit::inbox::{Counts, InboxStore, LeaseStore};
-use aftercommit::program::{ConsumerFactory, Program};
+use aftercommit::driver::{ConsumerFactory, Program};
+use aftercommit::inbox::driver::LeaseStore;
+use aftercommit::inbox::{Counts, InboxStore};
 use aftercommit::{Broker, Consumer, Health, Message, Running, Service, ServiceError, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, Mirror, MirrorDatabase};

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use aftercommit::core::dead_letter::readable;
-use aftercommit::core::{MessageId, Origin, inert};
+use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::core::driver::inert;
+use aftercommit::core::{MessageId, Origin};
 use aftercommit::{IdSource, Message};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::json::Document;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use aftercommit::core::ConsumerName;
 use aftercommit::http::Endpoint;
-use aftercommit::inbox::{InboxStore, LeaseStore};
+use aftercommit::inbox::InboxStore;
+use aftercommit::inbox::driver::LeaseStore;
 use aftercommit::{Consumer, Failure, Handled, Lease, LeaseHandler, Message, ServiceHandle};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Effects, Mapping, install_mapping};

@@ -3,8 +3,9 @@
 use std::convert::Infallible;
 
 use aftercommit::Subscription;
-use aftercommit::outbox::{HasOutbox, Relay};
-use aftercommit::program::Program;
+use aftercommit::driver::Program;
+use aftercommit::outbox::Relay;
+use aftercommit::outbox::driver::HasOutbox;
 use aftercommit_diagnostics::command::CommandError;
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aftercommit::ServiceError;
-use aftercommit::core::dead_letter::readable;
+use aftercommit::core::driver::dead_letter::readable;
 use aftercommit::core::{ConsumerName, MessageId};
 use aftercommit::http::Endpoint;
-use aftercommit::inbox::lease::{NoResponse, RECORD_WAIT, Throttled};
-use aftercommit::inbox::{InboxStore as _, Session as _};
-use aftercommit::{FailureClass, Message};
+use aftercommit::inbox::InboxStore as _;
+use aftercommit::inbox::driver::Session as _;
+use aftercommit::inbox::driver::lease::{NoResponse, RECORD_WAIT};
+use aftercommit::inbox::lease::Throttled;
+use aftercommit::{FailureClass, Message, ServiceError};
 use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
 use aftercommit_statements::Mapping;
 

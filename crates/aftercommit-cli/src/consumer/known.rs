@@ -2,7 +2,7 @@
 
 use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
-use aftercommit::inbox::deployment::Deployment;
+use aftercommit::inbox::driver::deployment::Deployment;
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use aftercommit::core::ConsumerName;
-use aftercommit::core::dead_letter::readable;
-use aftercommit::inbox::control::{ConsumerControl, Instance, Pause};
+use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::inbox::driver::control::{ConsumerControl, Instance, Pause};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 

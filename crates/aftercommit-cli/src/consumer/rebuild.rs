@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use aftercommit::admin::{Admin, Operation, Rebuild, RebuildError, RebuildProgress};
+use aftercommit::admin::driver::{RebuildError, RebuildProgress};
+use aftercommit::admin::{Admin, Operation, Rebuild};
 use aftercommit::core::ConsumerName;
 use aftercommit_diagnostics::command::CommandError;
 use parking_lot::Mutex;

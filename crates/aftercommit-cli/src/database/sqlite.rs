@@ -1,8 +1,9 @@
 //! SQLite.
 
 use aftercommit::core::StoreError;
+use aftercommit::sql::SqliteInbox;
+use aftercommit::sql::driver::sqlite_file;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
-use aftercommit::sql::{SqliteInbox, sqlite_file};
 use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit::core::BoxError;
-use aftercommit::inbox::{Fault, InboxStore as _};
+use aftercommit::core::{BoxError, Fault};
+use aftercommit::inbox::InboxStore as _;
 use aftercommit::outbox::{Event, OutboxStore as _, Relay};
 use aftercommit::sql::{SqliteInbox, sqlx};
 use aftercommit::{

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use aftercommit::admin::{Admin, Operation, Recording, UnreadSource};
+use aftercommit::admin::driver::{Recording, UnreadSource};
+use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::failures::{Query, StoredFailures};
+use aftercommit::inbox::driver::letters::{End, Incomplete, Summary};
 use aftercommit::inbox::letters::{
-    Bulk, DeadLetterFilter, End, IfHandled, Incomplete, Letter, Outcome, Summary,
+    Bulk, DeadLetterFilter, IfHandled, Letter, Outcome, Query, StoredFailures,
 };
 use aftercommit_diagnostics::command::CommandError;
 

@@ -1,6 +1,6 @@
 //! Describes why a scan of dead letters ended.
 
-use aftercommit::inbox::letters::End;
+use aftercommit::inbox::driver::letters::End;
 use serde_json::{Value, json};
 
 use super::NOT_FOUND;

@@ -1,8 +1,8 @@
 //! Formats dead letters as a table or a list of fields.
 
-use aftercommit::core::dead_letter::{MAX_FIELD, readable};
-use aftercommit::inbox::failures::admin::{Detail, FailureEntry, HistoryItem};
-use aftercommit::inbox::letters::Letter;
+use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit::inbox::driver::failures::admin::{Detail, HistoryItem};
+use aftercommit::inbox::letters::{FailureEntry, Letter};
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 

@@ -2,10 +2,9 @@
 
 use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
-use aftercommit::core::dead_letter::HEADER_PREFIX;
-use aftercommit::inbox::failures::StoredFailures;
-use aftercommit::inbox::failures::admin::Detail;
-use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit::core::driver::dead_letter::HEADER_PREFIX;
+use aftercommit::inbox::driver::failures::admin::Detail;
+use aftercommit::inbox::letters::{DeadLetterFilter, StoredFailures};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit::inbox::letters::{Letter, Objection};
+use aftercommit::inbox::driver::letters::Objection;
+use aftercommit::inbox::letters::Letter;
 
 use crate::output;
 

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
-use aftercommit::admin::UnreadSource;
-use aftercommit::inbox::letters::{End, IfHandled, Letter, Objection, Outcome, Summary};
+use aftercommit::admin::driver::UnreadSource;
+use aftercommit::inbox::driver::letters::{End, Objection, Summary};
+use aftercommit::inbox::letters::{IfHandled, Letter, Outcome};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 

@@ -3,9 +3,10 @@
 use std::time::Instant;
 
 use aftercommit::Subscription;
-use aftercommit::admin::{Operation, Role};
+use aftercommit::admin::Operation;
 use aftercommit::core::{Fault, StoreError};
-use aftercommit::inbox::failures::State;
+use aftercommit::inbox::driver::admin::Role;
+use aftercommit::inbox::letters::State;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use aftercommit::admin::{Admin, Role};
+use aftercommit::admin::Admin;
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::deployment::Deployment;
-use aftercommit::inbox::failures::{Query, State};
-use aftercommit::inbox::letters::{DeadLetterFilter, DeadLetters};
+use aftercommit::inbox::driver::admin::Role;
+use aftercommit::inbox::driver::deployment::Deployment;
+use aftercommit::inbox::letters::{DeadLetterFilter, DeadLetters, Query, State};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,7 @@
 //! Reports stored messages that no subscription reads.
 
-use aftercommit::admin::{Admin, UnreadSource};
+use aftercommit::admin::Admin;
+use aftercommit::admin::driver::UnreadSource;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::store_failed;

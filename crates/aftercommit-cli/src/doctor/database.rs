@@ -1,6 +1,6 @@
 //! The database's startup checks, as findings.
 
-use aftercommit::admin::doctor::{OTHER_ROLE_FIX, Uses};
+use aftercommit::admin::driver::doctor::{OTHER_ROLE_FIX, Uses};
 use aftercommit::core::{Finding, Severity};
 use aftercommit_diagnostics::command::CommandError;
 

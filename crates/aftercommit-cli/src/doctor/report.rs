@@ -1,7 +1,8 @@
 //! Collects and prints the findings.
 
-use aftercommit::admin::doctor::Level;
-use aftercommit::core::{Finding, inert};
+use aftercommit::admin::driver::doctor::Level;
+use aftercommit::core::Finding;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! `inbox list`.
 
-use aftercommit::core::dead_letter::readable;
-use aftercommit::inbox::InboxAdmin;
-use aftercommit::inbox::admin::{InboxEntry, InboxFilter};
+use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::inbox::driver::InboxAdmin;
+use aftercommit::inbox::driver::admin::{InboxEntry, InboxFilter};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::control::InstanceState;
+use aftercommit::inbox::driver::control::InstanceState;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

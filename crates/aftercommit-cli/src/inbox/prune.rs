@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::admin::Summary;
-use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned, SourceProgress};
+use aftercommit::inbox::driver::admin::Summary;
+use aftercommit::inbox::driver::retention::{Prune, Pruned, SourceProgress};
+use aftercommit::inbox::retention::MAX_AGE;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;

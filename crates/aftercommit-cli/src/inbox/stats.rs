@@ -1,7 +1,7 @@
 //! `inbox stats`.
 
-use aftercommit::inbox::InboxAdmin;
-use aftercommit::inbox::admin::Summary;
+use aftercommit::inbox::driver::InboxAdmin;
+use aftercommit::inbox::driver::admin::Summary;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use time::OffsetDateTime;

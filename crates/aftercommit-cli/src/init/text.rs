@@ -73,7 +73,7 @@ pub(super) fn config(
     if !omitted.is_empty() {
         text += &format!(
             "\n# Not in the sample, and so not written: {}\n",
-            aftercommit::core::inert(omitted.join(", "))
+            aftercommit::core::driver::inert(omitted.join(", "))
         );
     }
     Ok((text, warnings))

@@ -1,7 +1,7 @@
 //! The tables of a broker in PostgreSQL.
 
-pub(super) use aftercommit::core::handover::BROKER as PRODUCT;
-use aftercommit::product_of;
+pub(super) use aftercommit::core::driver::handover::BROKER as PRODUCT;
+use aftercommit::driver::product_of;
 use aftercommit_diagnostics::command::CommandError;
 
 use crate::args::StoreArgs;

@@ -1,6 +1,7 @@
 //! `outbox retry`, `discard` and `cancel`.
 
-use aftercommit::admin::{Admin, EventAction, Operation};
+use aftercommit::admin::driver::EventAction;
+use aftercommit::admin::{Admin, Operation};
 use aftercommit::outbox::admin::{Batch, OutboxFilter, Status};
 use aftercommit_diagnostics::command::CommandError;
 use time::OffsetDateTime;

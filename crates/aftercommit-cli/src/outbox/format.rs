@@ -1,6 +1,6 @@
 //! Formats outbox events as a table, a list of fields or JSON.
 
-use aftercommit::core::dead_letter::{MAX_FIELD, readable};
+use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::{OutboxEntry, Status};
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use aftercommit::admin::EventAction;
-use aftercommit::core::dead_letter::{MAX_FIELD, readable};
+use aftercommit::admin::driver::EventAction;
+use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::OutboxEntry;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use aftercommit::core::inert;
+use aftercommit::core::driver::inert;
 use aftercommit::{Destination, Message, Outgoing, Publisher};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
 use std::path::Path;
 
-use aftercommit::core::inert;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command::CommandError;
 use encoding_rs_io::DecodeReaderBytes;
 

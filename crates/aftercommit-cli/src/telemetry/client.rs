@@ -37,7 +37,7 @@ impl Client {
         let config = {
             let roots = Variable::of_exporter("CERTIFICATE").as_ref().map(read_roots).transpose()?;
             let tls = TlsConfig::builder()
-                .unversioned_rustls_crypto_provider(aftercommit::core::tls::provider())
+                .unversioned_rustls_crypto_provider(aftercommit::core::driver::tls::provider())
                 .root_certs(roots.unwrap_or(RootCerts::WebPki));
             config.tls_config(tls.build())
         };

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit::core::Diagnostics;
-use aftercommit::{Broker, Destination, FailureClass, Message, Outgoing, Subscription, connect, product_of};
+use aftercommit::core::driver::Diagnostics;
+use aftercommit::driver::product_of;
+use aftercommit::{Broker, Destination, FailureClass, Message, Outgoing, Subscription, connect};
 use tokio::runtime::Runtime;
 
 use crate::run::{Home, Output};

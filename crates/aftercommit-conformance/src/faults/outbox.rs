@@ -6,12 +6,11 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError, Subscription};
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
-};
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
+use aftercommit_outbox::{Cancellation, Event, OutboxStore};
 
 use super::script::{Injected, Script, Seam};
 

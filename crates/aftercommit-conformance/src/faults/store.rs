@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::store::SharedState;
-use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::driver::store::SharedState;
 
 use super::script::Script;
 

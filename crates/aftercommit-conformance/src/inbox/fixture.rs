@@ -84,7 +84,7 @@ pub trait InboxSandbox<S: InboxStore>: Send + Sync {
         Err(NO_FAILURE_TABLE.into())
     }
 
-    /// Returns the failure table's dead letters, oldest first, [marked](aftercommit_core::Diagnostics::mark) with their diagnostics.
+    /// Returns the failure table's dead letters, oldest first, [marked](aftercommit_core::driver::Diagnostics::mark) with their diagnostics.
     async fn dead_letters(&self) -> Result<Vec<Message>, BoxError> {
         Err(NO_FAILURE_TABLE.into())
     }

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey};
-use aftercommit_inbox::{Consumer, Handled, InboxAdmin, InboxStore, Lease, LeaseHandler, LeaseStore};
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::driver::{InboxAdmin, LeaseStore};
+use aftercommit_inbox::{Consumer, Handled, InboxStore, Lease, LeaseHandler};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use aftercommit_core::dead_letter::readable;
+use aftercommit_core::driver::dead_letter::readable;
 use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::{BatchHandler, Handled, Handler, InboxStore};
 

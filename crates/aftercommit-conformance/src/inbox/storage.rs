@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Message, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, DeadLetters, Query, StoredFailures};
 use tokio::time::Instant;
 
 use super::context::{TestContext, TestResult, ensure};

@@ -7,13 +7,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{BoxError, Fault, Headers, StoreError, Subscription};
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token,
-    Unsent, Verdict, WakeHandle,
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{
+    Backlog, ClaimRequest, Claimed, Destinations, Token, Unsent, Verdict, WakeHandle,
 };
+use aftercommit_outbox::{Cancellation, Event, Order, Orders, OutboxStore};
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use time::OffsetDateTime;

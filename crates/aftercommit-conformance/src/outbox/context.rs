@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Destination, Message};
-use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxStore, Token, Unsent, Verdict};
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, Verdict};
+use aftercommit_outbox::{Event, Orders, OutboxStore};
 
 use super::sandbox::OutboxSandbox;
 pub(crate) use crate::support::{TestResult, ensure};

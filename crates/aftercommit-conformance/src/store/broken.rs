@@ -8,12 +8,13 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::store::SharedState;
-use aftercommit_inbox::{Fault, InboxStore, RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::RetentionStore;
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
+use aftercommit_inbox::driver::store::SharedState;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use time::OffsetDateTime;
@@ -83,7 +84,7 @@ impl<S: InboxStore> InboxStore for BrokenStore<S> {
         match self.defect {
             Store(Broken::JudgesNothing) => None,
             Store(Broken::JudgesByText) => {
-                let text = aftercommit_core::chain(error);
+                let text = aftercommit_core::driver::chain(error);
                 let conflict = ["deadlock", "locked", "serialize"].iter().any(|word| text.contains(word));
                 let unavailable = ["connection", "timed out"].iter().any(|word| text.contains(word));
                 conflict.then_some(Fault::Conflict).or_else(|| unavailable.then_some(Fault::Unavailable))

@@ -5,8 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxError, ConsumerName, MessageId};
-use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
+use aftercommit_core::{BoxError, ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use super::fixture::Ability;
 use super::sandbox::{Act, StoreSandbox};
@@ -177,7 +178,7 @@ pub(crate) fn expect_fault<T>(what: &str, result: Result<T, StoreError>, expecte
         Ok(_) => Err(format!("{what} succeeded instead of failing as {expected:?}").into()),
         Err(error) if error.fault() == expected => Ok(()),
         Err(error) => {
-            let text = aftercommit_core::chain(&error);
+            let text = aftercommit_core::driver::chain(&error);
             Err(format!("{what} failed as {:?} instead of {expected:?}: {text}", error.fault()).into())
         }
     }

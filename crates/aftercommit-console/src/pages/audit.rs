@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_admin::Recording;
-use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Discarded, Status};
+use aftercommit_admin::driver::Recording;
+use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Discarded, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use serde::Deserialize;

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aftercommit_admin::{Admin, EventAction, Operation, Recording};
+use aftercommit_admin::driver::{EventAction, Recording};
+use aftercommit_admin::{Admin, Operation};
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter};
 use askama::Template;

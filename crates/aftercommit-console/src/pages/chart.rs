@@ -1,6 +1,6 @@
 //! A consumer's last hour as stacked bars.
 
-use aftercommit_inbox::control::Activity;
+use aftercommit_inbox::driver::control::Activity;
 use askama::Template;
 
 use crate::format::Number as _;

@@ -1,8 +1,8 @@
 //! How the pages describe a consumer.
 
-use aftercommit_admin::{ConsumerReport, text};
+use aftercommit_admin::driver::{ConsumerReport, text};
 use aftercommit_core::FailureStorage;
-use aftercommit_inbox::control::{Instance, InstanceState};
+use aftercommit_inbox::driver::control::{Instance, InstanceState};
 use askama::Template;
 
 use super::{Badge, Tone};

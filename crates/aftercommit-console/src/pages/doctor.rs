@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_admin::Admin;
-use aftercommit_admin::doctor::{Level, Uses};
+use aftercommit_admin::driver::doctor::{Level, Uses};
 use aftercommit_core::{Finding, Severity, StoreError};
 use askama::Template;
 use serde::Deserialize;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_admin::{EventAction, EventSelection, Operation};
+use aftercommit_admin::Operation;
+use aftercommit_admin::driver::{EventAction, EventSelection};
 use aftercommit_outbox::admin::OutboxEntry;
 use askama::Template;
 use serde::Deserialize;

@@ -1,7 +1,8 @@
 //! One dead letter or waiting message.
 
-use aftercommit_inbox::failures::admin::{Detail, HistoryItem};
-use aftercommit_inbox::failures::{Query, cause};
+use aftercommit_inbox::driver::failures::admin::{Detail, HistoryItem};
+use aftercommit_inbox::driver::failures::cause;
+use aftercommit_inbox::letters::Query;
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;

@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
-use aftercommit_admin::{Admin, Operation, UnreadSource};
+use aftercommit_admin::driver::UnreadSource;
+use aftercommit_admin::{Admin, Operation};
 use aftercommit_core::{FailureStorage, StoreError};
-use aftercommit_inbox::failures::admin::{FailureEntry, Matches, Span};
-use aftercommit_inbox::failures::{Query, State};
-use aftercommit_inbox::letters::{Bulk, IfHandled, Objection};
+use aftercommit_inbox::driver::failures::admin::{Matches, Span};
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{Bulk, FailureEntry, IfHandled, Query, State};
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;

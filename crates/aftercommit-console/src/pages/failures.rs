@@ -1,8 +1,8 @@
 //! The list of dead letters, retries or waiting messages, and their causes.
 
 use aftercommit_core::{FailureClass, StoreError};
-use aftercommit_inbox::failures::admin::{Backlog, Cause, Cursor, Page, Stats};
-use aftercommit_inbox::failures::{Query, State, StoredFailures};
+use aftercommit_inbox::driver::failures::admin::{Backlog, Cause, Cursor, Page, Stats};
+use aftercommit_inbox::letters::{Query, State, StoredFailures};
 use askama::Template;
 use serde::Deserialize;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use aftercommit_admin::ConsumerReport;
-use aftercommit_admin::status::{Backlogs, Finding, Kind, Severity, Status};
-use aftercommit_core::facts::ConditionKind;
-use aftercommit_inbox::control::facts::{EventBacklog, KnownRelay, StoredBacklog};
-use aftercommit_inbox::failures::State;
+use aftercommit_admin::driver::ConsumerReport;
+use aftercommit_admin::status::{Finding, Kind, Severity, Status};
+use aftercommit_core::driver::facts::ConditionKind;
+use aftercommit_inbox::driver::control::facts::{Backlogs, EventBacklog, KnownRelay, StoredBacklog};
+use aftercommit_inbox::letters::State;
 use askama::Template;
 
 use super::chart::Chart;

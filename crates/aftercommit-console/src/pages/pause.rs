@@ -2,7 +2,7 @@
 
 use aftercommit_admin::Operation;
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::control::Pause;
+use aftercommit_inbox::driver::control::Pause;
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use serde::Deserialize;

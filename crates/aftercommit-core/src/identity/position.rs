@@ -89,7 +89,8 @@ mod tests {
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::{ConsumerName, Detail, Diagnostics, FailureClass};
+    use crate::dead_letter::{Detail, Diagnostics};
+    use crate::{ConsumerName, FailureClass};
 
     fn record() -> Message {
         let mut record = Message::new("body").with_key("key");

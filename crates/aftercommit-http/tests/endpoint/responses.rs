@@ -2,7 +2,8 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Failure, FailureClass, Message};
 use aftercommit_http::Endpoint;
-use aftercommit_inbox::lease::{NoResponse, Throttled};
+use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::lease::Throttled;
 
 use crate::post;
 use crate::server::{Reply, Server, status};

@@ -4,7 +4,8 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Fault, StoreError};
 use serde::Serialize;
 
 use crate::control::ConsumerControl;

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aftercommit_core::identity::batch_member::Identical;
-use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId, chain, inert};
+use aftercommit_core::driver::identity::batch_member::Identical;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId};
 use parking_lot::Mutex;
 
 use super::{acknowledgement_id, ambiguity, member};

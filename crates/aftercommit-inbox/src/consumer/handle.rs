@@ -1,6 +1,7 @@
 //! The handle of running consumers.
 
-use aftercommit_core::{Order, chain, inert};
+use aftercommit_core::Order;
+use aftercommit_core::driver::{chain, inert};
 use futures_util::future::{join_all, select_all};
 use tokio::task::JoinHandle;
 

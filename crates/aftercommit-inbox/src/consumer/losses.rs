@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder;
-use aftercommit_core::{Broker, ConsumerName, Subscription, chain, inert};
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Broker, ConsumerName, Subscription};
 use async_trait::async_trait;
 
 use crate::backoff::outage_backoff;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, Delivery, Redelivery, Source, SourceError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{BoxFuture, Delivery, Redelivery, Source, SourceError};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;

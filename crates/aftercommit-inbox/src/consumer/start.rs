@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::{Arc, Once};
 
-use aftercommit_core::broker::check_failure_storage;
+use aftercommit_core::driver::broker::check_failure_storage;
 use aftercommit_core::{BoxFuture, Broker, ConfigError, Subscription};
 
 use crate::consumer::advice::{Advisor, Limits, Load};

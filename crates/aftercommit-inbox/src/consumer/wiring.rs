@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::inert;
 use aftercommit_core::{
-    Broker, ConfigError, ConsumerName, IdSource, Message, MessageId, Order, RetryPolicy, Subscription, inert,
+    Broker, ConfigError, ConsumerName, IdSource, Message, MessageId, Order, RetryPolicy, Subscription,
 };
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Publisher, Signal, Source, StoreError, Subscription, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Broker, Publisher, Signal, Source, StoreError, Subscription};
 use futures_util::FutureExt as _;
 use metrics::Gauge;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::{Loss, RelayHeartbeat};
+use aftercommit_core::driver::facts::{Loss, RelayHeartbeat};
 use time::OffsetDateTime;
 
 use super::{Activity, Instance, Pause};

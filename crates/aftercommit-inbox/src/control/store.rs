@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::{Condition, Loss};
+use aftercommit_core::driver::facts::{Condition, Loss};
 use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -122,7 +122,7 @@ pub trait ConsumerControl: Send + Sync {
     /// Deletes some of the ids to rebuild that have an inbox record again, and returns their number.
     async fn delete_rebuilt_ids(&self, consumer: &ConsumerName) -> Result<usize, StoreError>;
 
-    /// Durably adds a running entry to the [audit log](crate::audit), and returns its id.
+    /// Durably adds a running entry to the [audit log](crate::driver::audit), and returns its id.
     async fn begin_change(&self, change: &Change) -> Result<i64, StoreError>;
 
     /// Records a change's progress, durably unless it is still running. Returns whether a stop was requested.

@@ -3,7 +3,8 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use aftercommit_core::{Converter, Delivery, Message, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Converter, Delivery, Message};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 

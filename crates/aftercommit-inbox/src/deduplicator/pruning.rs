@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Subscription, chain};
+use aftercommit_core::Subscription;
+use aftercommit_core::driver::chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

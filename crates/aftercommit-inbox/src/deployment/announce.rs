@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use aftercommit_core::driver::inert;
 use aftercommit_core::{
-    Broker, BrokerIdentity, ConfigError, ConsumerName, History, StoreError, Subscription, inert,
+    Broker, BrokerIdentity, ConfigError, ConsumerName, History, StoreError, Subscription,
 };
 
 use super::Deployment;

@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::{Progress, chain, inert};
 use aftercommit_core::{
-    Broker, BrokerError, ConfigError, Progress, Severity, Signal, SourceState, StoreError, Subscription,
-    chain, inert,
+    Broker, BrokerError, ConfigError, Severity, Signal, SourceState, StoreError, Subscription,
 };
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! The warnings that follow from comparing a start with the previous one.
 
-use aftercommit_core::inert;
+use aftercommit_core::driver::inert;
 
 use super::{Deployment, Stage};
 

@@ -1,7 +1,7 @@
 //! Declares a source without hiding that an earlier one has disappeared.
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder as _;
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder as _;
 use aftercommit_core::{Broker, BrokerError, SourceState, StoreError, Subscription};
 
 use crate::ConsumerError;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId, StoreError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use tokio_util::sync::CancellationToken;
 
 use crate::control::ConsumerControl;

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_core::binding_key::covers;
-use aftercommit_core::{
-    Binding, BrokerIdentity, ConfigError, FailureStorage, RetryPolicy, Subscription, handover,
-};
+use aftercommit_core::driver::binding_key::covers;
+use aftercommit_core::driver::handover;
+use aftercommit_core::{Binding, BrokerIdentity, ConfigError, FailureStorage, RetryPolicy, Subscription};
 use serde::{Deserialize, Serialize};
 
 /// How much is known about a [`Deployment`].

@@ -1,6 +1,7 @@
 //! Decides which queue in PostgreSQL each subscription on another broker replaces.
 
-use aftercommit_core::{BrokerIdentity, ConfigError, Subscription, inert};
+use aftercommit_core::driver::inert;
+use aftercommit_core::{BrokerIdentity, ConfigError, Subscription};
 
 use super::Deployment;
 

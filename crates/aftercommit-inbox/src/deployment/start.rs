@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use aftercommit_core::driver::chain;
 use aftercommit_core::history::{Log, Partition};
 use aftercommit_core::{
     Broker, BrokerError, ConfigError, ConsumerName, History, IdPolicy, IdSource, MissingId, Subscription,
-    chain,
 };
 
 use super::announce::Announcement;

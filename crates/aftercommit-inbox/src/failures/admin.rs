@@ -30,8 +30,7 @@ const DEFAULT_LIMIT: usize = 100;
 ///
 /// ```no_run
 /// # async fn example(store: impl aftercommit_inbox::InboxStore) -> Result<(), Box<dyn std::error::Error>> {
-/// use aftercommit_inbox::failures::{Query, StoredFailures};
-/// use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+/// use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 ///
 /// let failures = StoredFailures::new(&store)?;
 /// let timeouts = Query::new(DeadLetterFilter::new().error("timed out")).consumer("billing");

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, inert};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::inert;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;

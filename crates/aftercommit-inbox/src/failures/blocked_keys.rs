@@ -7,7 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use aftercommit_core::{Delivery, DeliveryId, StoreError};
+use aftercommit_core::driver::DeliveryId;
+use aftercommit_core::{Delivery, StoreError};
 use tokio::sync::Mutex;
 
 use super::{FailureSession, Scope};

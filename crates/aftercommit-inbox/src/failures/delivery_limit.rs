@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::delivery::NearDeliveryLimit;
-use aftercommit_core::{Delivery, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Delivery, NearDeliveryLimit};
 
 use super::Storage;
 use crate::lane::rows::unhandled_record;

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, Fault, Signal, StoreError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{BoxFuture, Fault, Signal, StoreError};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 

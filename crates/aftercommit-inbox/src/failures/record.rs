@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::key_rule::KeyRule;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::key_rule::KeyRule;
 use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscription};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -250,7 +250,7 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Creates the result of [`Session::record_failure`](crate::Session::record_failure).
+    /// Creates the result of [`Session::record_failure`](crate::store::Session::record_failure).
     #[must_use]
     pub const fn new(count: u32, first_at: OffsetDateTime, last_at: OffsetDateTime) -> Self {
         Self { count, first_at, last_at }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Fault, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 

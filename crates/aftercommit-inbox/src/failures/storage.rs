@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
-use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
+use aftercommit_core::driver::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit_core::driver::key_rule::{DeriveKeys, KeyRule};
 use aftercommit_core::{ConfigError, Delivery, Subscription};
 
 use super::auto_replays::AutoReplays;

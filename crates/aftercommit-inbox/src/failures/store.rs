@@ -10,13 +10,13 @@ use super::blockage::Blockage;
 use super::record::{KeyId, Record, Scope, State, Transition};
 use super::trigger::{PendingReplay, Trigger, Unfinished};
 
-/// A lane's calls; see [`Session::failures`](crate::Session::failures).
+/// A lane's calls; see [`Session::failures`](crate::store::Session::failures).
 ///
 /// A message is acknowledged after `store` or `append`, so their commits must be as durable as a handler's. Repeating either adds no
 /// row. After an error, discard the session.
 ///
 /// # Cancel safety
-/// Not cancel safe, see [`Session`](crate::Session).
+/// Not cancel safe, see [`Session`](crate::store::Session).
 #[async_trait]
 pub trait FailureSession: Send {
     /// Stores a message, or updates the `row` that it was loaded from. A dead letter's attempt counters are reset in the same commit.
@@ -47,7 +47,7 @@ pub trait FailureSession: Send {
     /// Deletes rows inside the transaction whose handlers have handled them, and returns those that it deleted. It leaves dead letters.
     ///
     /// # Errors
-    /// [`Fault::Aborted`](crate::Fault::Aborted), with nothing deleted, if a handler has ended the transaction.
+    /// [`Fault::Aborted`](aftercommit_core::Fault::Aborted), with nothing deleted, if a handler has ended the transaction.
     async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
 
     /// Whether a row exists, so that a dead letter is not reported after another instance has handled its message.

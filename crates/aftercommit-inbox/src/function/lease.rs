@@ -15,7 +15,8 @@ use crate::store::InboxStore;
 ///
 /// ```
 /// # use aftercommit_core::Failure;
-/// # use aftercommit_inbox::{Consumer, Handled, Lease, LeaseStore, leased_with_state};
+/// # use aftercommit_inbox::{Consumer, Handled, Lease, leased_with_state};
+/// # use aftercommit_inbox::driver::LeaseStore;
 /// # struct PgConnection;
 /// # struct Provider;
 /// # impl Provider { async fn charge(&self, cents: i64, key: &str) -> std::io::Result<u64> { Ok(1) } }

@@ -4,7 +4,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, erased_trait, trace};
+use aftercommit_core::driver::trace;
+use aftercommit_core::{Failure, Message, erased_trait};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::body::{MAX_JSON_DEPTH, is_too_deep, json_text};
-use aftercommit_core::cloud_events::{self, Attributes};
+use aftercommit_core::driver::body::{MAX_JSON_DEPTH, is_too_deep, json_text};
+use aftercommit_core::driver::cloud_events::{self, Attributes};
 use aftercommit_core::{Failure, Message};
 use base64::Engine as _;
 use serde::de::DeserializeOwned;

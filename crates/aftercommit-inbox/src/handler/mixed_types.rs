@@ -2,7 +2,8 @@
 
 use std::sync::{Once, OnceLock};
 
-use aftercommit_core::{ConsumerName, Message, inert};
+use aftercommit_core::driver::inert;
+use aftercommit_core::{ConsumerName, Message};
 
 /// The first event type that a handler has got.
 #[derive(Debug)]

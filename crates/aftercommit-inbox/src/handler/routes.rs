@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Once;
 
-use aftercommit_core::envelope::header::EVENT_TYPE;
+use aftercommit_core::driver::envelope::header::EVENT_TYPE;
 use aftercommit_core::{EventType, Failure, FailureClass, Message};
 
 use crate::function::NoState;

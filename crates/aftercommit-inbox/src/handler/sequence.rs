@@ -5,7 +5,7 @@ mod store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::envelope::{self, header};
+use aftercommit_core::driver::envelope::{self, header};
 use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
 use async_trait::async_trait;
 use sha2::{Digest as _, Sha256};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, MessageId, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{ConsumerName, MessageId};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 

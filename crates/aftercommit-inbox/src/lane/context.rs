@@ -3,9 +3,9 @@
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
+use aftercommit_core::driver::{Diagnostics, inert};
 use aftercommit_core::{
-    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Signal,
-    Subscription, inert,
+    ConsumerName, Delivery, Destination, FailureClass, IdSource, Redelivery, Signal, Subscription,
 };
 use rand::RngExt as _;
 use tokio::sync::Notify;
@@ -19,7 +19,6 @@ use crate::decide::{Facts, Policy, Reason, State, decide};
 use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::early::event::LastApplied;
-use crate::environment;
 use crate::failures::auto_replays::AutoReplays;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
@@ -36,7 +35,7 @@ use crate::scheduler::holds::Until;
 use crate::settings::Settings;
 use crate::settle::Settler;
 use crate::settle::action::Action;
-use crate::test_mode;
+use crate::{environment, test_mode};
 
 /// The log target of failed messages, which filters name.
 const FAILURES: &str = "aftercommit_inbox::lane::failure";

@@ -12,7 +12,8 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, Hint, MessageId, Redelivered, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{FailureClass, Hint, MessageId, Redelivered};
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -204,7 +205,7 @@ impl Lane {
         }
     }
 
-    /// Returns the message's starts as [`Session::record_start`](crate::Session::record_start) does, or `None` on shutdown.
+    /// Returns the message's starts as [`Session::record_start`](crate::store::Session::record_start) does, or `None` on shutdown.
     ///
     /// A request that got no response may have been counted, so repeating it would invent a crash. The message runs instead.
     async fn record_start(&mut self, key: &MessageId) -> Option<u32> {

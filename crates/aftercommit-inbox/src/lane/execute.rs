@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::{chain, inert};
 use tokio::time::Instant;
 
 use super::plan::{BatchPlan, Group};

@@ -1,7 +1,7 @@
 //! Finds the messages that the inbox has under a [former position id](position::former_ids), under the id of a
 //! [former policy](crate::Consumer::former_ids), or under the second name of a renamed consumer.
 
-use aftercommit_core::identity::{Resolved, position};
+use aftercommit_core::driver::identity::{Resolved, position};
 use aftercommit_core::{ConsumerName, IdSource, MessageId};
 
 use crate::job::{Job, Verdict};

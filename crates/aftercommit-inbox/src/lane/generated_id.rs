@@ -3,9 +3,8 @@
 //! Such a message is claimed under a random id, because two equal messages must both be applied. Its attempt and crash
 //! limits need a key that survives redelivery. Messages that share that key share their limits, but none is skipped.
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::identity::IdError;
-use aftercommit_core::{HeaderValue, Message, MessageId, Redelivered};
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::{HeaderValue, IdError, Message, MessageId, Redelivered};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 

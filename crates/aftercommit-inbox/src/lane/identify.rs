@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::identity::{Field, IdError, Resolved, position};
-use aftercommit_core::{ConsumerName, Delivery, IdPolicy, IdSource, Message, MessageId};
+use aftercommit_core::driver::identity::{Field, Resolved, position};
+use aftercommit_core::{ConsumerName, Delivery, IdError, IdPolicy, IdSource, Message, MessageId};
 
 use super::generated_id;
 use crate::convert::{Converted, restore_fields};

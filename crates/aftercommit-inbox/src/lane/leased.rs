@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, Next, StoreError, chain, inert, trace};
+use aftercommit_core::driver::{Next, chain, inert, trace};
+use aftercommit_core::{FailureClass, StoreError};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument as _;
 

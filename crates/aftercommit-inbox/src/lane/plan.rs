@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use aftercommit_core::chain;
+use aftercommit_core::driver::chain;
 
 use crate::job::{Failed, Job, Verdict};
 use crate::store::StoreError;

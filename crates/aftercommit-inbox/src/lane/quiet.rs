@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, chain, inert};
+use aftercommit_core::Delivery;
+use aftercommit_core::driver::{chain, inert};
 use tokio::time::Instant;
 
 use super::Lane;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{Delivery, FailureClass, Fault, MessageId};
 use tokio::time::Instant;
 

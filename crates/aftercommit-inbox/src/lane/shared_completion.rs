@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, chain, inert};
+use aftercommit_core::ConsumerName;
+use aftercommit_core::driver::{chain, inert};
 
 use super::Lane;
 use super::transaction::{TransactionEnd, claim};

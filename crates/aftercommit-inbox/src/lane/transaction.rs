@@ -2,8 +2,9 @@
 
 use std::pin::pin;
 
-use aftercommit_core::handling::{Handling, detect_append};
-use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
+use aftercommit_core::driver::handling::{Handling, detect_append};
+use aftercommit_core::driver::trace;
+use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;

@@ -13,8 +13,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::{Failure, FailureClass, StoreError, backoff, chain, inert};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::{backoff, chain, inert};
+use aftercommit_core::{Failure, FailureClass, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::Lane;

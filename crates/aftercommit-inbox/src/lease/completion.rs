@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::handling::{Handling, detect_append};
+use aftercommit_core::driver::handling::{Handling, detect_append};
 use aftercommit_core::{Failure, Message, erased_trait};
 use async_trait::async_trait;
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Message, MessageId, StoreError, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{ConsumerName, Message, MessageId, StoreError};
 use foldhash::HashMap;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until};

@@ -19,7 +19,8 @@ type AnyRoute<S> = Box<dyn LeaseHandler<S, Output = RouteOutput>>;
 /// An ignored message takes no lease, and is no success for the circuit breaker. `X` is the [state](Self::with_state) that is still missing.
 ///
 /// ```
-/// # use aftercommit_inbox::{Consumer, Lease, LeaseRouter, LeaseStore};
+/// # use aftercommit_inbox::{Consumer, Lease, LeaseRouter};
+/// # use aftercommit_inbox::driver::LeaseStore;
 /// # struct PgConnection;
 /// # #[derive(Clone)] struct Provider;
 /// # impl Provider { async fn charge(&self, cents: i64, key: &str) -> std::io::Result<u64> { Ok(1) } }

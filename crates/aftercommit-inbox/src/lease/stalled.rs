@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{Next, RetryPolicy, Signal};
+use aftercommit_core::driver::Next;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::{RetryPolicy, Signal};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::process_name;
+use aftercommit_core::driver::facts::process_name;
 use aftercommit_core::{ConsumerName, Fault, MessageId};
 use async_trait::async_trait;
 
@@ -27,7 +27,7 @@ pub trait LeaseStore: InboxStore {
     /// [`ClaimHeld`](crate::store::ClaimHeld), after a brief wait, if a completion has locked one of them. None is then granted.
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn acquire_leases(
         &self,
         session: &mut Self::Session,
@@ -41,7 +41,7 @@ pub trait LeaseStore: InboxStore {
     /// As [`acquire_leases`](Self::acquire_leases).
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn acquire_lease(
         &self,
         session: &mut Self::Session,
@@ -71,7 +71,7 @@ pub trait LeaseStore: InboxStore {
     /// [`StoreError`]: the lease may or may not have been released.
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn release_lease(
         &self,
         session: &mut Self::Session,
@@ -113,7 +113,7 @@ pub trait LeaseStore: InboxStore {
     /// [`StoreError`]: discard the session.
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn verify_records(
         &self,
         session: &mut Self::Session,
@@ -127,7 +127,7 @@ pub trait LeaseStore: InboxStore {
     /// [`StoreError`]: the records may not be durable. Discard the session.
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError>;
 
     /// If the key holds its lease, atomically passes that to `token` for `duration`. It is no further attempt.
@@ -136,7 +136,7 @@ pub trait LeaseStore: InboxStore {
     /// [`StoreError`]: either token may hold the lease.
     ///
     /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::Session).
+    /// Not cancel safe, see [`Session`](crate::store::Session).
     async fn replace_token(
         &self,
         session: &mut Self::Session,

@@ -137,7 +137,8 @@ fn contains(text: &str, part: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use aftercommit_core::{ConsumerName, Destination, Diagnostics, Message};
+    use aftercommit_core::driver::Diagnostics;
+    use aftercommit_core::{ConsumerName, Destination, Message};
 
     use super::*;
 

@@ -1,6 +1,7 @@
-use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, header, ordering_key, readable};
-use aftercommit_core::identity::position;
-use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, origin};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, header, ordering_key, readable};
+use aftercommit_core::driver::identity::position;
+use aftercommit_core::driver::origin;
+use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -100,7 +101,8 @@ fn message_id(message: &Message) -> Option<MessageId> {
 
 #[cfg(test)]
 mod tests {
-    use aftercommit_core::{ConsumerName, Destination, Diagnostics};
+    use aftercommit_core::driver::Diagnostics;
+    use aftercommit_core::{ConsumerName, Destination};
 
     use super::*;
 

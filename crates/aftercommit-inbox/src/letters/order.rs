@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use aftercommit_core::Message;
-use aftercommit_core::dead_letter::{header, order, ordering_key};
+use aftercommit_core::driver::dead_letter::{header, order, ordering_key};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::driver::dead_letter::ordering_key;
 use aftercommit_core::{Outgoing, PublishError, Publisher, Receipt};
 use futures_util::future::join_all;
 

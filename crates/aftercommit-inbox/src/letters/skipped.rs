@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::dead_letter::order;
+use aftercommit_core::driver::dead_letter::order;
 use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use futures_util::future::join_all;
 

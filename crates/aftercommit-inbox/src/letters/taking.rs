@@ -3,7 +3,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{ordering_key, remove_diagnostics};
+use aftercommit_core::driver::dead_letter::{ordering_key, remove_diagnostics};
 use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
 use futures_util::future::join_all;
 
@@ -319,8 +319,8 @@ impl DeadLetters {
         if let Some(key) = ordering_key::recorded(&letter.headers) {
             ordering_key::record(&mut message.headers, &key);
         }
-        if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
-            aftercommit_core::origin::carry(&first, &mut message.headers);
+        if let Some(first) = aftercommit_core::driver::origin::recorded(&letter.headers) {
+            aftercommit_core::driver::origin::carry(&first, &mut message.headers);
         }
         let outgoing = self.broker.again(&self.subscription, message, Duration::ZERO);
         outgoing.ok_or_else(|| {

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::facts::{Condition, ConditionKind};
-use aftercommit_core::{DeliveryId, Subscription, chain, inert};
+use aftercommit_core::Subscription;
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::facts::{Condition, ConditionKind};
+use aftercommit_core::driver::{DeliveryId, chain, inert};
 use tokio::time::Instant;
 
 use crate::environment;

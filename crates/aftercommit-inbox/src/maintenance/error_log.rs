@@ -1,6 +1,7 @@
 //! Logs the errors of a periodic statement without repeating them.
 
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
 
 /// Warns once of an error that needs an operator, such as a revoked privilege, and again only after a success. The lanes report an
 /// unavailable database.

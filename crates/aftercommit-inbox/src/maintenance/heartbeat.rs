@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL};
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL};
+use aftercommit_core::driver::{chain, inert};
 use tokio::time::Instant;
 
 use super::blocked::HeldWatch;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::{chain, inert};
 
 use super::Maintenance;
 use crate::consumer::advice::Advisor;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
 
 use super::Maintenance;
 use crate::control::Instance;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Progress, chain};
+use aftercommit_core::driver::{Progress, chain};
 use tokio::time::{sleep, timeout};
 
 use super::Maintenance;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder as _;
-use aftercommit_core::{SourceState, StoreError, chain, inert};
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder as _;
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{SourceState, StoreError};
 use tokio::time::{Instant, timeout};
 
 use super::{Maintenance, SHORT_INTERVAL, pause};

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, BrokerError, Concern, Finding, Severity, Signal, Subscription, inert};
+use aftercommit_core::driver::inert;
+use aftercommit_core::{Broker, BrokerError, Concern, Finding, Severity, Signal, Subscription};
 use parking_lot::Mutex;
 
 use super::{Maintenance, SHORT_INTERVAL};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::{chain, inert};
 use metrics::gauge;
 use tokio::time::Instant;
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, Signal, Subscription, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{ConsumerName, Signal, Subscription};
 use metrics::Gauge;
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;

@@ -36,7 +36,7 @@ pub trait RetentionStore: Send + Sync + 'static {
 
     /// Deletes one small batch of records, with their leases, in one transaction, and returns how many. `cursor` is `None` for
     /// the first batch, and is `None` again after the last. An error leaves it unchanged. It keeps the record of a message that
-    /// waits in the [failure table](crate::failures), and fails if row-level security may hide such a message.
+    /// waits in the [failure table](crate::driver::failures), and fails if row-level security may hide such a message.
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
 
     /// Deletes one small batch of attempt counters that have no failure or start since the cutoff, and returns how many. A dry run

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use aftercommit_core::Progress;
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::progress::Position;
 use time::OffsetDateTime;
 
 use super::intake::Counts;

@@ -9,11 +9,9 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
-use aftercommit_core::{
-    ConsumerName, DeliveryId, Failure, FailureClass, MessageId, Next, RetryPolicy, Signal, Subscription,
-    inert,
-};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
+use aftercommit_core::driver::{DeliveryId, Next, inert};
+use aftercommit_core::{ConsumerName, Failure, FailureClass, MessageId, RetryPolicy, Signal, Subscription};
 use metrics::Gauge;
 use tokio::time::Instant;
 

@@ -3,9 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use aftercommit_core::{
-    Capabilities, Delay, Delivery, Diagnostics, Order, Redelivered, Redelivery, RetryPolicy,
-};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{Capabilities, Delay, Delivery, Order, Redelivered, Redelivery, RetryPolicy};
 use tokio::time::Instant;
 
 use super::amount::Amount;

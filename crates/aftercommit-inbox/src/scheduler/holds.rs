@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::key_rule::keyless_partition;
-use aftercommit_core::{Delivery, DeliveryId, Message};
+use aftercommit_core::driver::DeliveryId;
+use aftercommit_core::driver::key_rule::keyless_partition;
+use aftercommit_core::{Delivery, Message};
 use tokio::time::Instant;
 
 use super::amount::Amount;

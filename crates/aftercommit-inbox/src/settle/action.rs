@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Diagnostics, MessageId, Redelivery};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{MessageId, Redelivery};
 
 use crate::dispatch::DeadLetterGuard;
 

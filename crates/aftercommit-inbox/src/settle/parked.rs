@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{ConsumerName, Destination, FailureClass};
 
 use crate::panic::catch;
 

@@ -112,7 +112,7 @@ impl Tokens {
         // A panic would end the thread that polls the client.
         let fetched =
             catch_unwind(AssertUnwindSafe(&*self.fetch)).map_err(|_| "the token callback panicked")?;
-        let token = fetched.map_err(|error| aftercommit_core::chain(&*error))?;
+        let token = fetched.map_err(|error| aftercommit_core::driver::chain(&*error))?;
         let text = token.token.expose();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("the token is empty, or contains spaces or control characters".to_owned());

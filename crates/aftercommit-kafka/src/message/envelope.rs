@@ -1,6 +1,6 @@
 //! Envelope fields. All except the key are stored in headers.
 
-use aftercommit_core::envelope::{self, header};
+use aftercommit_core::driver::envelope::{self, header};
 use aftercommit_core::{HeaderValue, Headers, Message};
 
 use super::{CONTENT_TYPE, native};

@@ -1,6 +1,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use aftercommit_core::envelope::time_from_millis;
+use aftercommit_core::driver::envelope::time_from_millis;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::{Buf as _, Bytes};
 use rdkafka::message::Message as Record;

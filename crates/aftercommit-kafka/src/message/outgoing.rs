@@ -1,8 +1,9 @@
 //! Converts a message for publishing. A record is always stamped with the send time, because retention would delete one with an
 //! old timestamp early.
 
-use aftercommit_core::headers::TooDeep;
-use aftercommit_core::{HeaderValue, Headers, Outgoing, dead_letter, origin};
+use aftercommit_core::driver::headers::TooDeep;
+use aftercommit_core::driver::{dead_letter, origin};
+use aftercommit_core::{HeaderValue, Headers, Outgoing};
 use bytes::Bytes;
 use rdkafka::message::{Header, OwnedHeaders};
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{Message, Redelivery, SettleError, Settled};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::{Budget, Charge};
+use aftercommit_core::driver::budget::{Budget, Charge};
 use aftercommit_core::{Message, Redelivered};
 use tokio::time::Instant;
 

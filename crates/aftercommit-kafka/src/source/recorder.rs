@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 

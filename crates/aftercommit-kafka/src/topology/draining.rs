@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::group;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use aftercommit_core::driver::progress::Position;
 use aftercommit_core::history::Partition;
-use aftercommit_core::progress::Position;
 use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
 use aftercommit_core::{
     Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, SourceError, Subscription,
 };

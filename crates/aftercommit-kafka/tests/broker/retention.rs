@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::facts::Loss;
+use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{Broker, Destination, Message, Subscription};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use rdkafka::ClientConfig;

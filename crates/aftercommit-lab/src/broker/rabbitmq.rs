@@ -6,7 +6,7 @@ mod server;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit::rabbitmq::{LabClient, open_for_lab};
+use aftercommit::rabbitmq::driver::{LabClient, open_for_lab};
 use async_trait::async_trait;
 use lapin::ErrorKind;
 use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit::rocketmq::Config;
-use aftercommit::rocketmq::internal::{Admin, ClientError, Names};
+use aftercommit::rocketmq::driver::{Admin, ClientError, Names};
 use async_trait::async_trait;
 
 use super::{BrokerAdmin, QueueState};

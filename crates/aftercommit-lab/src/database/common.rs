@@ -141,7 +141,7 @@ macro_rules! impl_run_database {
                 Ok(backlog.map_err(LabError::doing("reading the outbox"))?.pending)
             }
 
-            fn inbox(&self) -> &dyn aftercommit::inbox::InboxAdmin {
+            fn inbox(&self) -> &dyn aftercommit::inbox::driver::InboxAdmin {
                 &self.store
             }
 

@@ -1,8 +1,9 @@
 //! MySQL and MariaDB: each run has its own database, which is its connections' default.
 
+use aftercommit::sql::MySqlInbox;
+use aftercommit::sql::driver::mysql_server;
 use aftercommit::sql::sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Executor as _};
-use aftercommit::sql::{MySqlInbox, mysql_server};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 
 use super::common::impl_run_database;

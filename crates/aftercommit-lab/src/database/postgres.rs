@@ -1,8 +1,9 @@
 //! PostgreSQL: each run has its own schema, which is its connections' `search_path`.
 
+use aftercommit::sql::driver::postgres_server;
 use aftercommit::sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
-use aftercommit::sql::{PgInbox, PgInboxOptions, postgres_server};
+use aftercommit::sql::{PgInbox, PgInboxOptions};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 
 use super::common::{RECORD, impl_run_database};

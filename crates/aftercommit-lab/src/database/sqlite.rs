@@ -1,7 +1,8 @@
 //! SQLite: each run has its own file, in its temporary directory.
 
+use aftercommit::sql::driver::sqlite_file;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
-use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
+use aftercommit::sql::{SqliteInbox, SqliteInboxOptions};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 
 use super::common::{RECORD, impl_run_database};

@@ -65,7 +65,7 @@ impl Publisher for LabPublisher {
 
 #[cfg(test)]
 mod tests {
-    use aftercommit::core::Progress;
+    use aftercommit::core::driver::Progress;
     use aftercommit::memory::MemoryBroker;
 
     use super::*;

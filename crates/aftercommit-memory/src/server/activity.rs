@@ -32,7 +32,7 @@ pub enum QueueKind {
 pub enum MessageState {
     /// Ready for delivery.
     Ready,
-    /// Delayed by the broker until this time on its [`Clock`](crate::Clock). It stays so until a source polls for it.
+    /// Delayed by the broker until this time on its [`Clock`](crate::server::clock::Clock). It stays so until a source polls for it.
     Waiting(Duration),
     /// Delivered, and either in use or held in the client for a delay.
     Unsettled,

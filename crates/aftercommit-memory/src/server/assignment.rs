@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::driver::dead_letter::ordering_key;
 
 use crate::config::Distribution;
 use crate::server::activity::{Activity, ClientId};

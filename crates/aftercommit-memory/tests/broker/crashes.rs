@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use aftercommit_conformance::faults::{Fault, FaultyBroker, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
+use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{
-    Broker, Delivery, Destination, Diagnostics, FailureClass, Message, Outgoing, PublishError, Settled,
-    Subscription,
+    Broker, Delivery, Destination, FailureClass, Message, Outgoing, PublishError, Settled, Subscription,
 };
-use aftercommit_memory::{Event, MemoryBroker};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_memory::driver::Event;
 
 const MESSAGES: usize = 4;
 const POISON_ID: &str = "2";
@@ -85,7 +86,7 @@ async fn run_with(number: usize, fault: Fault) {
     assert_nothing_lost(&server, &applied);
 }
 
-async fn trace() -> Vec<aftercommit_conformance::faults::Point> {
+async fn trace() -> Vec<aftercommit_conformance::driver::faults::Point> {
     let (server, applied, script) = (server().await, Applied::default(), Script::record());
     let broker = FaultyBroker::new(Arc::new(server.connect()), script.clone());
     consume(&broker, &server, &applied).await.unwrap();

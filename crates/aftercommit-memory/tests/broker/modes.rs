@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{
-    Broker, Diagnostics, FailureClass, PublishError, Redelivered, Redelivery, SettleError,
-};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{Broker, FailureClass, PublishError, Redelivered, Redelivery, SettleError};
 use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
-use aftercommit_memory::{Activity, Change, Distribution, Loss, QueueKind};
+use aftercommit_memory::driver::{Activity, Change, Distribution, Loss, QueueKind};
 
 use crate::support::{MODES, ack, broker, id, join, message, order, publish, receive, subscription};
 

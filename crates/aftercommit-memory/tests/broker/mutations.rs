@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial::{Outcome, Trial};
 use aftercommit_core::Delay;
-use aftercommit_memory::{Broken, Settings};
+use aftercommit_memory::Settings;
+use aftercommit_memory::driver::Broken;
 use test_support::memory;
 
 type Names = BTreeSet<String>;

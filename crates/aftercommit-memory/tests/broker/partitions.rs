@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::ordering_key;
-use aftercommit_core::{Broker, Progress, Redelivered, Redelivery, SettleError, Settled};
-use aftercommit_memory::Distribution::Partitioned;
-use aftercommit_memory::{Activity, MemoryBroker, MessageState};
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::dead_letter::ordering_key;
+use aftercommit_core::{Broker, Redelivered, Redelivery, SettleError, Settled};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_memory::driver::Distribution::Partitioned;
+use aftercommit_memory::driver::{Activity, MessageState};
 use tokio::time::Instant;
 
 use crate::support::{ack, broker, join, message, order, publish, receive, subscription};

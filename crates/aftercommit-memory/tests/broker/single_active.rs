@@ -1,7 +1,8 @@
 //! A single active consumer and its standbys.
 
-use aftercommit_core::{Broker, Progress, Redelivered, Redelivery, Settled};
-use aftercommit_memory::Distribution::{Competing, SingleActive};
+use aftercommit_core::driver::Progress;
+use aftercommit_core::{Broker, Redelivered, Redelivery, Settled};
+use aftercommit_memory::driver::Distribution::{Competing, SingleActive};
 
 use crate::support::{ack, broker, join, message, order, publish, receive, subscription};
 

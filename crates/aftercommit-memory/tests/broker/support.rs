@@ -5,7 +5,8 @@ use std::time::Duration;
 use aftercommit_core::{
     Broker, Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, Subscription,
 };
-use aftercommit_memory::{Distribution, MemoryBroker, Settings, Time};
+use aftercommit_memory::driver::Distribution;
+use aftercommit_memory::{MemoryBroker, Settings, Time};
 use tokio::time::timeout;
 
 pub(crate) const MODES: [Distribution; 3] =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use aftercommit::core::Finding;
-use aftercommit::core::body::json_text;
+use aftercommit::core::driver::body::json_text;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres};
 use aftercommit_diagnostics::command::CommandError;
 use regex_lite::RegexBuilder;

@@ -1,5 +1,5 @@
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::Session as _;
+use aftercommit::inbox::driver::Session as _;
 use futures_util::future::join_all;
 
 use super::*;

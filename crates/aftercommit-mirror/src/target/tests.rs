@@ -1,6 +1,6 @@
 //! The contract of [`Target`], on each database.
 
-use aftercommit::inbox::Session as _;
+use aftercommit::inbox::driver::Session as _;
 use aftercommit::sql::sqlx::AssertSqlSafe;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 

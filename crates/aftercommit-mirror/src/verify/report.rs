@@ -1,7 +1,7 @@
 //! The result of one comparison, as text and as JSON.
 
-use aftercommit::core::dead_letter::readable;
-use aftercommit::core::inert;
+use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command::{CommandError, MAX_CELL};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_core::target::DestinationLimit;
+use aftercommit_core::driver::target::DestinationLimit;
 use tokio::time::Instant;
 
 use crate::lane::Lane;

@@ -3,8 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use aftercommit_core::backoff::delay;
-use aftercommit_core::{PublishError, chain, inert};
+use aftercommit_core::PublishError;
+use aftercommit_core::driver::backoff::delay;
+use aftercommit_core::driver::{chain, inert};
 
 use crate::lane::batch::InFlightBatch;
 use crate::lane::failed::{Failed, OnFailed};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Broker, Publisher, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Broker, Publisher};
 
 use crate::lane::Lane;
 use crate::sender::Sender;

@@ -1,8 +1,9 @@
 //! Keeps a relay from publishing to a new broker before the one in PostgreSQL is closed. Its events would otherwise overtake each other,
 //! or miss the consumers that have yet to move.
 
-use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{Broker, ConfigError, handover, inert};
+use aftercommit_core::driver::target::RelayTarget;
+use aftercommit_core::driver::{handover, inert};
+use aftercommit_core::{Broker, ConfigError};
 
 use crate::error::RelayError;
 use crate::store::erased::AnyOutbox;

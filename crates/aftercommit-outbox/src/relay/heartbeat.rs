@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
-use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{Signal, chain, inert};
+use aftercommit_core::Signal;
+use aftercommit_core::driver::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
+use aftercommit_core::driver::target::RelayTarget;
+use aftercommit_core::driver::{chain, inert};
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};

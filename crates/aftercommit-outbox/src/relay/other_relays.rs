@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use aftercommit_core::target::RelayTarget;
-use aftercommit_core::{chain, inert};
+use aftercommit_core::driver::target::RelayTarget;
+use aftercommit_core::driver::{chain, inert};
 
 use crate::store::erased::AnyOutbox;
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::backoff::delay;
-use aftercommit_core::{Fault, Signal, StoreError, chain};
+use aftercommit_core::driver::backoff::delay;
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Fault, Signal, StoreError};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,8 @@ mod history;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, BrokerError, Severity, Signal, StoreError, Subscription, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Broker, BrokerError, Severity, Signal, StoreError, Subscription};
 use futures_util::future::join_all;
 use time::OffsetDateTime;
 use tokio::sync::watch;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::target::DestinationLimit;
+use aftercommit_core::driver::target::DestinationLimit;
 
 use crate::lane::traffic::IDLE_INTERVAL;
 use crate::order::Orders;

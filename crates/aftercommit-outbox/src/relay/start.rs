@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::facts::process_name;
-use aftercommit_core::target::RelayTarget;
+use aftercommit_core::driver::facts::process_name;
+use aftercommit_core::driver::target::RelayTarget;
 use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;

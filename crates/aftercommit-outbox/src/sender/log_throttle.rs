@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use aftercommit_core::inert;
+use aftercommit_core::driver::inert;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_core::{Outgoing, PublishError, trace};
+use aftercommit_core::driver::trace;
+use aftercommit_core::{Outgoing, PublishError};
 use futures_util::future::join_all;
 use tokio::task::unconstrained;
 use tokio::time::Instant;

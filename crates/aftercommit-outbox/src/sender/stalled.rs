@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use aftercommit_core::{Destination, inert};
+use aftercommit_core::Destination;
+use aftercommit_core::driver::inert;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{BoxFuture, StoreError, Subscription, erased_trait};
 use time::OffsetDateTime;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::settings::between;
+use aftercommit_core::driver::settings::between;
 use aftercommit_core::{ConfigError, Subscription};
 
 use super::{Config, SubscriptionType};

@@ -5,8 +5,9 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{BrokerError, ConfigError, Secret, body};
+use aftercommit_core::driver::body;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::{BrokerError, ConfigError, Secret};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pulsar::authentication::Authentication;

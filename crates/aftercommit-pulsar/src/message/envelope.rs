@@ -1,6 +1,6 @@
 //! Envelope fields. All but the key and the event time are carried in properties.
 
-use aftercommit_core::envelope::{self, header};
+use aftercommit_core::driver::envelope::{self, header};
 use aftercommit_core::{HeaderValue, Headers, Message};
 use time::OffsetDateTime;
 

@@ -1,4 +1,4 @@
-use aftercommit_core::envelope::time_from_millis;
+use aftercommit_core::driver::envelope::time_from_millis;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

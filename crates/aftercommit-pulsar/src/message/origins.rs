@@ -1,6 +1,6 @@
 //! Gives a record one position id, however the subscription spells its topic.
 
-use aftercommit_core::identity::position::set_origins;
+use aftercommit_core::driver::identity::position::set_origins;
 use aftercommit_core::{Message, Origin};
 use pulsar::Payload;
 use pulsar::proto::MessageIdData;
@@ -46,7 +46,7 @@ impl Origins {
 #[cfg(test)]
 mod tests {
     use aftercommit_core::Headers;
-    use aftercommit_core::identity::position::{HEADER, carry, former_ids};
+    use aftercommit_core::driver::identity::position::{HEADER, carry, former_ids};
     use pulsar::proto::MessageMetadata;
 
     use super::*;

@@ -1,6 +1,6 @@
 use std::collections::HashMap;
 
-use aftercommit_core::headers::TooDeep;
+use aftercommit_core::driver::headers::TooDeep;
 use aftercommit_core::{HeaderValue, Headers, Message, Outgoing};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

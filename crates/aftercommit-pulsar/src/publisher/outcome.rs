@@ -1,6 +1,6 @@
 //! Classifies failed publishes.
 
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{BrokerError, Destination, PublishError};
 use pulsar::error::ConnectionError;
 use pulsar::proto::ServerError as Code;

@@ -6,7 +6,7 @@ mod state;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{Redelivered, Redelivery, Settled};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};

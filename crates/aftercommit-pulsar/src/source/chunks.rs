@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use aftercommit_core::SourceError;
-use aftercommit_core::budget::{Budget, Stored};
+use aftercommit_core::driver::budget::{Budget, Stored};
 use parking_lot::{Mutex, MutexGuard};
 use pulsar::consumer::Message;
 use pulsar::proto::MessageMetadata;

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use aftercommit_core::backoff::ReconnectBackoff;
+use aftercommit_core::driver::backoff::ReconnectBackoff;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};

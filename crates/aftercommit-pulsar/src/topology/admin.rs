@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use aftercommit_core::tls::provider;
+use aftercommit_core::driver::tls::provider;
 use aftercommit_core::{BoxError, BrokerError, ConfigError, Secret};
 use serde_json::Value;
 use tokio::task::spawn_blocking;

@@ -1,7 +1,7 @@
 //! What the broker stores for a subscription, read over the REST API. All functions are cancel safe.
 
 use aftercommit_core::BrokerError;
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::progress::Position;
 use serde_json::Value;
 
 use super::Location;

@@ -1,6 +1,7 @@
 //! A source's health. Reads and writes are tracked separately: a readable table may still be unwritable.
 
-use aftercommit_core::{BoxError, Signal, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{BoxError, Signal};
 use parking_lot::Mutex;
 
 use super::fetch::Fetched;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::tls::provider;
+use aftercommit_core::driver::tls::provider;
 use rustls_connector::rustls::ClientConfig;
 use rustls_connector::rustls::pki_types::pem::PemObject;
 use rustls_connector::rustls::pki_types::{CertificateDer, PrivateKeyDer};

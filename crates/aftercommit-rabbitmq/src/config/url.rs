@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key, url_per_host};
+use aftercommit_core::driver::settings::{ENCODING_ADVICE, unknown_key, url_per_host};
 use percent_encoding::percent_decode_str;
 use url::Url;
 

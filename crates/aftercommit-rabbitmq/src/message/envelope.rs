@@ -1,6 +1,6 @@
 //! Envelope fields that are carried in headers. AMQP adds a timestamp property and has no message key.
 
-use aftercommit_core::envelope::{self, header};
+use aftercommit_core::driver::envelope::{self, header};
 use aftercommit_core::{Headers, Message};
 use bytes::Bytes;
 use time::OffsetDateTime;

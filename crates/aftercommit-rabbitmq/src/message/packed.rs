@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::dead_letter::{HEADER_PREFIX, header};
-use aftercommit_core::origin;
+use aftercommit_core::driver::dead_letter::{HEADER_PREFIX, header};
+use aftercommit_core::driver::origin;
 use bytes::Bytes;
 use lapin::message::Delivery;
 use lapin::types::generation::gen_field_table;

@@ -3,7 +3,8 @@
 //! `expiration` is set again. The broker would act on `CC` or `x-death` a second time and refuses another user's `user_id`, so
 //! those travel in a header and are restored on receipt.
 
-use aftercommit_core::{HeaderValue, Headers, Message, origin};
+use aftercommit_core::driver::origin;
+use aftercommit_core::{HeaderValue, Headers, Message};
 
 use super::{is_command, own};
 

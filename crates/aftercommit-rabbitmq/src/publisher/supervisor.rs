@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::backoff::ReconnectBackoff;
+use aftercommit_core::driver::backoff::ReconnectBackoff;
 use aftercommit_core::{BrokerError, Signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};

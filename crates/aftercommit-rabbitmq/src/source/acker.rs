@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::delivery::NearDeliveryLimit;
-use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled, SourceError};
+use aftercommit_core::{Acker, Delivery, NearDeliveryLimit, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 
 use super::buffer::{DeliveryBuffer, Item};

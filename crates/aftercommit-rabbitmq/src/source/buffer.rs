@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::{Budget, Buffered};
-use aftercommit_core::{Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
+use aftercommit_core::driver::Waiting;
+use aftercommit_core::driver::budget::{Budget, Buffered};
+use aftercommit_core::{Message, Redelivered, Redelivery, Settled, SourceError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};

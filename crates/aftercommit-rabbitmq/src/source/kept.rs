@@ -1,7 +1,7 @@
 //! The copy of a dead letter that a reader keeps until its close.
 
-use aftercommit_core::budget::{Budget, Stored};
-use aftercommit_core::dead_letter::order;
+use aftercommit_core::driver::budget::{Budget, Stored};
+use aftercommit_core::driver::dead_letter::order;
 use aftercommit_core::{Message, SourceError};
 
 /// A dead letter that may have to be republished. Its body counts against the memory budget.

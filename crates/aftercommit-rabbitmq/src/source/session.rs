@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{Backlog, BrokerError, SourceError};
 use futures_util::StreamExt;
 use lapin::message::Delivery;
@@ -142,7 +142,7 @@ impl Session {
                     // This delivery or its copy remains, which is what no reply means.
                     pending_query = None;
                     if let Err(error) = self.accept(delivery, |item| buffer.put(item)).await {
-                        return End::Lost(aftercommit_core::chain(&error));
+                        return End::Lost(aftercommit_core::driver::chain(&error));
                     }
                 }
                 Some(Err(error)) => return End::Lost(error::reason(&error)),

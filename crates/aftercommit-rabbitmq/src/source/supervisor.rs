@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use aftercommit_core::Signal;
-use aftercommit_core::backoff::ReconnectBackoff;
+use aftercommit_core::driver::backoff::ReconnectBackoff;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{BrokerError, Concern, Finding, Subscription, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{BrokerError, Concern, Finding, Subscription};
 use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::binding_key::covers;
+use aftercommit_core::driver::binding_key::covers;
 use aftercommit_core::{Binding, BrokerError, Finding, Severity, Subscription};
 use serde_json::Value;
 
 use super::admin::Api;
 use super::findings::{Queue, Role, Target};
-use super::permissions;
 use super::tier::tiers;
-use super::{dead_letter_queue, findings};
+use super::{dead_letter_queue, findings, permissions};
 use crate::config::{Config, PREFETCH};
 
 /// The total time to wait for statistics. Policies are reported with them, a few seconds after a queue is created.

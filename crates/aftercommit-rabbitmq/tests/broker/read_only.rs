@@ -1,7 +1,6 @@
 //! Subscriptions with failures in the database.
 
-use aftercommit_core::delivery::NearDeliveryLimit;
-use aftercommit_core::{BrokerError, Concern, Finding, Severity, Subscription};
+use aftercommit_core::{BrokerError, Concern, Finding, NearDeliveryLimit, Severity, Subscription};
 use serde_json::json;
 use url::Url;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::HEADER_PREFIX;
+use aftercommit_core::driver::dead_letter::HEADER_PREFIX;
 use aftercommit_core::{Broker, Delivery, Destination, HeaderValue, Headers, Message, Source, Subscription};
 use aftercommit_rabbitmq::{Config, QueueType};
 pub(crate) use test_support::broker::{ack, send, take, take_one};

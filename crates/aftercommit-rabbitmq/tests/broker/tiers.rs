@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{
-    BrokerError, Delivery, Destination, Diagnostics, FailureClass, HeaderValue, Message, Outgoing,
-    PublishError, Publisher, Redelivered, RetryPolicy, Subscription,
+    BrokerError, Delivery, Destination, FailureClass, HeaderValue, Message, Outgoing, PublishError,
+    Publisher, Redelivered, RetryPolicy, Subscription,
 };
 use aftercommit_rabbitmq::QueueType;
 use serde_json::json;

@@ -1,8 +1,7 @@
 use std::time::Duration;
 
-use aftercommit_core::{
-    Broker, BrokerError, Diagnostics, FailureClass, Finding, Message, Severity, Subscription,
-};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{Broker, BrokerError, FailureClass, Finding, Message, Severity, Subscription};
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
 use test_support::until::until;

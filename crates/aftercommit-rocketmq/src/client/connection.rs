@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::chain;
+use aftercommit_core::driver::chain;
 use futures_util::{Stream, stream};
 use time::OffsetDateTime;
 use tokio::sync::Mutex;

@@ -1,7 +1,7 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a secret key.
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{self, millis, number};
+use aftercommit_core::driver::settings::{self, millis, number};
 
 use super::{Config, IdFrom, invalid};
 

@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
-use aftercommit_core::dead_letter::order;
-use aftercommit_core::identity::batch_member::{BatchMember, Identical};
+use aftercommit_core::driver::dead_letter::order;
+use aftercommit_core::driver::identity::batch_member::{BatchMember, Identical};
 use aftercommit_core::{HeaderValue, Message};
 use sha1::{Digest as _, Sha1};
 

@@ -1,7 +1,7 @@
 //! Converts a received message.
 
-use aftercommit_core::envelope::{self, header};
-use aftercommit_core::identity::position;
+use aftercommit_core::driver::envelope::{self, header};
+use aftercommit_core::driver::identity::position;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
@@ -50,7 +50,7 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire:
         }
         message.native.append(native::DECOMPRESSED, HeaderValue::Bool(unreadable.is_none()));
         if let Some(reason) = &unreadable {
-            message.native.append(aftercommit_core::message::UNREADABLE, reason.as_str());
+            message.native.append(aftercommit_core::driver::message::UNREADABLE, reason.as_str());
         }
     }
     message.body = match message.headers.remove(own::BODY).as_ref().and_then(HeaderValue::as_str) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::envelope::{self, header};
+use aftercommit_core::driver::envelope::{self, header};
 use aftercommit_core::{HeaderValue, Headers, Message};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};

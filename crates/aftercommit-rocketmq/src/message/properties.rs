@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::headers::TooDeep;
+use aftercommit_core::driver::headers::TooDeep;
 use aftercommit_core::{HeaderValue, Headers};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Budget;
-use aftercommit_core::{Backlog, Waiting};
+use aftercommit_core::Backlog;
+use aftercommit_core::driver::Waiting;
+use aftercommit_core::driver::budget::Budget;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};

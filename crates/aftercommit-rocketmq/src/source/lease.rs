@@ -12,8 +12,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::budget::Buffered;
-use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled, inert};
+use aftercommit_core::driver::budget::Buffered;
+use aftercommit_core::driver::inert;
+use aftercommit_core::{Message, Outgoing, Publisher as _, SettleError, Settled};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 

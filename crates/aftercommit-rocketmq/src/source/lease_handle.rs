@@ -1,7 +1,7 @@
 //! The commands that a message's lease task accepts, and the handle that sends them.
 
-use aftercommit_core::budget::Buffered;
-use aftercommit_core::identity::batch_member::BatchMember;
+use aftercommit_core::driver::budget::Buffered;
+use aftercommit_core::driver::identity::batch_member::BatchMember;
 use aftercommit_core::{Redelivered, SettleError, Settled};
 use tokio::sync::{mpsc, oneshot};
 

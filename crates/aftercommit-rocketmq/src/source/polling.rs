@@ -7,9 +7,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use aftercommit_core::dead_letter::order;
-use aftercommit_core::identity::batch_member::BatchMember;
-use aftercommit_core::{Diagnostics, FailureClass, Outgoing, Redelivered};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::dead_letter::order;
+use aftercommit_core::driver::identity::batch_member::BatchMember;
+use aftercommit_core::{FailureClass, Outgoing, Redelivered};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_core::Subscription;
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::source::LossRecorder;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

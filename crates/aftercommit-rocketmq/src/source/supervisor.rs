@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::backoff::ReconnectBackoff;
+use aftercommit_core::driver::backoff::ReconnectBackoff;
 use aftercommit_core::{BrokerError, Finding};
 use futures_util::future::join_all;
 use tokio::sync::Notify;

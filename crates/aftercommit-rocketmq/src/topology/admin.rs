@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use aftercommit_core::facts::Loss;
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::progress;
 use aftercommit_core::history::Partition;
-use aftercommit_core::progress;
 use serde_json::{Value, json};
 
 use super::remoting::{Response, request};

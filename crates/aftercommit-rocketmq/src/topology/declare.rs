@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::source::LossRecorder;
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::progress::Position;
-use aftercommit_core::{BrokerError, Progress, Subscription};
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::progress::Position;
+use aftercommit_core::{BrokerError, Subscription};
 
 use super::unread::redelivery_topic;
 use super::{Admin, Names, Subscribed};

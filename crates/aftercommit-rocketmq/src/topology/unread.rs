@@ -1,7 +1,7 @@
 //! Finds messages that the broker holds for a subscription's groups in topics that no poll reads.
 
 use aftercommit_core::Finding;
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::progress::Position;
 
 use super::groups::{Group, switch_to_orderly};
 use super::{Admin, Names, Subscribed, group_command, name_server, quoted};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{Message, envelope};
+use aftercommit_core::Message;
+use aftercommit_core::driver::envelope;
 use test_servers::services::rocketmq::NodeOptions;
 use test_support::rocketmq::classic::{Record, send_batch};
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::{Destination, Message, Subscription, envelope};
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::driver::envelope;
+use aftercommit_core::{Destination, Message, Subscription};
 use aftercommit_rocketmq::Config;
-use aftercommit_rocketmq::internal::{Client, proto};
+use aftercommit_rocketmq::driver::{Client, proto};
 use test_servers::services::rocketmq::java_client;
 use tokio::process::Command;
 use tokio::time::timeout;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Message, Redelivered, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Message, Redelivered};
 use test_servers::services::rocketmq::NodeOptions;
 use test_support::broker::until_up;
 use test_support::losses::HeldRecorder;

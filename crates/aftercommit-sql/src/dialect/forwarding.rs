@@ -3,19 +3,19 @@
 /// The methods of `InboxStore` that return the stores and the state that every dialect shares.
 macro_rules! shared_stores {
     () => {
-        fn shared_state(&self) -> aftercommit_inbox::store::SharedState {
+        fn shared_state(&self) -> aftercommit_inbox::driver::store::SharedState {
             self.0.sharing.consumers.clone()
         }
 
-        fn failure_store(&self) -> Arc<dyn aftercommit_inbox::failures::FailureStore> {
+        fn failure_store(&self) -> Arc<dyn aftercommit_inbox::driver::failures::FailureStore> {
             Arc::new($crate::failures::FailureTables::new(Box::new(self.clone())))
         }
 
-        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::failures::FailureAdmin> {
+        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::driver::failures::FailureAdmin> {
             Arc::new($crate::failures::admin::Admin(Box::new(self.clone())))
         }
 
-        fn consumer_control(&self) -> Arc<dyn aftercommit_inbox::control::ConsumerControl> {
+        fn consumer_control(&self) -> Arc<dyn aftercommit_inbox::driver::control::ConsumerControl> {
             Arc::new($crate::control::ControlTables(Box::new(self.clone())))
         }
     };
@@ -25,7 +25,7 @@ macro_rules! shared_stores {
 macro_rules! impl_failure_session {
     ($session:ty) => {
         const _: () = {
-            use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
+            use aftercommit_inbox::driver::failures::{FailureSession, KeyId, Record, Scope, Transition};
             use $crate::failures::storing;
 
             #[async_trait::async_trait]
@@ -65,11 +65,11 @@ macro_rules! impl_inbox_admin {
     ($inbox:ty, $check:path, $diagnose:path) => {
         const _: () = {
             use aftercommit_core::{Finding, StoreError};
-            use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, Summary};
+            use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, Role, Summary};
             use $crate::inbox_admin;
 
             #[async_trait::async_trait]
-            impl aftercommit_inbox::InboxAdmin for $inbox {
+            impl aftercommit_inbox::driver::InboxAdmin for $inbox {
                 async fn check_role(&self, role: Role) -> Result<(), StoreError> {
                     $check(self, role).await
                 }

@@ -2,8 +2,8 @@
 //! adds the member `target`.
 
 use aftercommit_core::BrokerIdentity;
-use aftercommit_core::facts::{Condition, ConditionKind, RelayHeartbeat};
-use aftercommit_core::target::{DestinationLimit, RelayTarget};
+use aftercommit_core::driver::facts::{Condition, ConditionKind, RelayHeartbeat};
+use aftercommit_core::driver::target::{DestinationLimit, RelayTarget};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 

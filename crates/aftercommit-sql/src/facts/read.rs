@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use aftercommit_core::facts::{Loss, LossKind};
-use aftercommit_core::{Fault, StoreError, chain};
-use aftercommit_inbox::control::facts::Side::{self, Inbox, Outbox};
-use aftercommit_inbox::control::facts::{
+use aftercommit_core::driver::chain;
+use aftercommit_core::driver::facts::{Loss, LossKind};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::control::facts::Side::{self, Inbox, Outbox};
+use aftercommit_inbox::driver::control::facts::{
     Backlogs, KnownRelay, KnownSource, Read, RecordedLoss, Reports, StoredBacklog, Unreadable,
 };
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::letters::State;
 use time::OffsetDateTime;
 
 use super::{conditions, is_running};

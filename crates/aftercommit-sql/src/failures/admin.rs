@@ -12,11 +12,10 @@ mod stats;
 use std::collections::{BTreeMap, HashMap};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::failures::admin::{
-    Backlog, Cursor, Detail, FailureAdmin, FailureEntry, Matches, Query, Span, Stats,
-};
-use aftercommit_inbox::failures::{Record, Scope, State};
-use aftercommit_inbox::letters::{Letter, Objection};
+use aftercommit_inbox::driver::failures::admin::{Backlog, Cursor, Detail, Matches, Span, Stats};
+use aftercommit_inbox::driver::failures::{FailureAdmin, Record, Scope};
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{FailureEntry, Letter, Query, State};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::{KeyId, Scope};
+use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use async_trait::async_trait;
 
 use super::changed_keys::{BlockingRows, Listed, Loaded, Page, blocking_states};

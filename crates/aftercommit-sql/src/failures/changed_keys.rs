@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use aftercommit_core::key_rule::{KeyRule, keyless_partition};
+use aftercommit_core::driver::key_rule::{KeyRule, keyless_partition};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::failures::{KeyId, LeaseRequest, Leased, PendingReplay, Scope, State};
+use aftercommit_inbox::driver::failures::{KeyId, LeaseRequest, Leased, PendingReplay, Scope};
+use aftercommit_inbox::letters::State;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};

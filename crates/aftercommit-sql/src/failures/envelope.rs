@@ -3,8 +3,9 @@
 //! `message_key` has the ordering key, so that its index serves a search by key. If the message's own key differs, the envelope has it.
 //! A consumer begins the envelope with the fields `key_rule` and `partition`. A row that an operator imported has neither, nor may an old one.
 
-use aftercommit_core::{HeaderValue, Message, message};
-use aftercommit_inbox::failures::{Record, Scope};
+use aftercommit_core::driver::message;
+use aftercommit_core::{HeaderValue, Message};
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use bytes::Bytes;
 
 /// The native property with the message's own key, which is null if it has none.

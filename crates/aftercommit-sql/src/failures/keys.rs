@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::failures::{KeyId, Scope};
+use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use time::OffsetDateTime;
 
 use crate::executor::{Dialect, Row, list};

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use aftercommit_core::{MessageId, StoreError};
-use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, PendingReplay, Scope};
+use aftercommit_inbox::driver::failures::{
+    DueRow, KeyId, LeaseRequest, Leased, LeasedKey, PendingReplay, Scope,
+};
 use time::OffsetDateTime;
 
 use super::keys::{

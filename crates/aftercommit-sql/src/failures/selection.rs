@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
 
-use aftercommit_inbox::failures::{KeyId, LeasedKey, Limits};
+use aftercommit_inbox::driver::failures::{KeyId, LeasedKey, Limits};
 
 /// A serial selection ends with the last known row of any key, so it reads at least this many of each.
 const MIN_SERIAL_ROWS: usize = 16;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{FailureClass, MessageId, StoreError};
-use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, Trigger, cause};
+use aftercommit_inbox::driver::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, Trigger, cause};
 use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};

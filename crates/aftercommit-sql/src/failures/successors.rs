@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 
 use aftercommit_core::{MessageId, StoreError};
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{KeyId, Record};
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{KeyId, Record};
 
 use super::keys::{IN_ORDER, first_waiting};
 use crate::executor::{Dialect, Executor, list};

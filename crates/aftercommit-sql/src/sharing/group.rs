@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::chain;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 

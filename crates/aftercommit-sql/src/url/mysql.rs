@@ -9,7 +9,7 @@ use std::str::FromStr as _;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key};
+use aftercommit_core::driver::settings::{ENCODING_ADVICE, unknown_key};
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx_core::Url;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
+use aftercommit_core::driver::settings::{ENCODING_ADVICE, decoded, url_per_host};
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;

@@ -1,7 +1,7 @@
 use std::path::PathBuf;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::query_pairs;
+use aftercommit_core::driver::settings::query_pairs;
 use sqlx_core::percent_encoding::percent_decode_str;
 
 /// Returns the path in an `sqlite:path/to/file.db` or `sqlite:///absolute/path/file.db` URL.

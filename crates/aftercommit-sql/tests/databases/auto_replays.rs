@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, MessageId, RetryPolicy, Subscription};
-use aftercommit_inbox::failures::{Blockage, Query, Record, Scope, State, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Objection};
-use aftercommit_inbox::{Consumer, Outcome, Router, Running, Session as _};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::failures::{Blockage, Record, Scope};
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
+use aftercommit_inbox::{Consumer, Outcome, Router, Running};
 use aftercommit_model_store::Edit;
 use test_support::suites::AnyStore;
 

@@ -3,14 +3,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_core::facts::Loss;
-use aftercommit_core::source::LossRecorder;
+use aftercommit_core::driver::environment;
+use aftercommit_core::driver::facts::Loss;
+use aftercommit_core::driver::source::LossRecorder;
 use aftercommit_core::{
     Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, SourceState,
-    Subscription, environment,
+    Subscription,
 };
-use aftercommit_inbox::control::facts::RecordedLoss;
-use aftercommit_inbox::deployment::declare;
+use aftercommit_inbox::driver::control::facts::RecordedLoss;
+use aftercommit_inbox::driver::deployment::declare;
 use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_model_store as model;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_inbox::{Fault, InboxStore as _, Session};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, SqliteInbox, SqliteInboxOptions};
 use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_core::identity::position;
+use aftercommit_core::driver::identity::position;
 use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
 use test_support::suites::{AnySession, AnyStore};

@@ -1,8 +1,8 @@
 //! Reading a message's counters.
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::Session;
-use aftercommit_inbox::store::Counters;
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::store::Counters;
 
 use crate::database::{Database, Store, billing, key};
 

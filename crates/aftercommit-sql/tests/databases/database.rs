@@ -3,12 +3,13 @@
 use std::error::Error;
 use std::time::Duration;
 
-use aftercommit_conformance::store::{Act, StoreSandbox};
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::store::ClaimHeld;
-use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, SequenceStore, Session, StoreError};
+use aftercommit_conformance::driver::store::{Act, StoreSandbox};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::SequenceStore;
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::store::ClaimHeld;
+use aftercommit_inbox::driver::{InboxAdmin, LeaseStore, Session};
 use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use aftercommit_conformance::store::{Act, Lost};
+use aftercommit_conformance::driver::store::{Act, Lost};
 use aftercommit_core::{Failure, Fault};
-use aftercommit_inbox::retention::ProgressReport;
+use aftercommit_inbox::driver::retention::ProgressReport;
 use aftercommit_inbox::{ConsumerError, Deduplicator, OnceError, Retention};
 use aftercommit_sql::PgInbox;
 use futures_util::future::{FutureExt as _, join_all};

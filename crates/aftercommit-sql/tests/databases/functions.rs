@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::letters::State;
 use aftercommit_inbox::{
     AnyResult as _, Consumer, Handled, Lease, Router, leased, leased_with_state, raw_batch_fn, raw_fn,
     typed_batch_fn, typed_fn, typed_with_fn,

@@ -2,10 +2,11 @@
 #![allow(dead_code, reason = "the compiler checks these functions")]
 
 use aftercommit_core::{BoxError, EventType, Failure, Message};
-use aftercommit_inbox::function::{NoState, Signature};
+use aftercommit_inbox::driver::LeaseStore;
+use aftercommit_inbox::driver::function::{NoState, Signature};
 use aftercommit_inbox::{
-    AnyResult as _, Consumer, Deduplicator, Handled, Handler, InboxStore, Lease, LeaseStore, Router,
-    lease_fn, leased, leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
+    AnyResult as _, Consumer, Deduplicator, Handled, Handler, InboxStore, Lease, Router, lease_fn, leased,
+    leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
 };
 
 struct Db;

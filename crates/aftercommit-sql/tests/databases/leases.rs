@@ -4,10 +4,11 @@ mod model;
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::lease::{Acquisition, NotHeld};
-use aftercommit_inbox::{InboxStore, LeaseStore, Session};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::lease::{Acquisition, NotHeld};
+use aftercommit_inbox::driver::{LeaseStore, Session};
 use futures_util::future::join_all;
 
 use crate::database::{Database, HOUR, SqlStore as _, Store, granted, key};

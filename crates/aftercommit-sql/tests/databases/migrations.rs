@@ -1,9 +1,9 @@
 //! Tables that another migration tool created, or that have lost their rows.
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Failure, Subscription};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::letters::State;
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::{
     MySqlInbox, MySqlInboxOptions, PgInbox, PgInboxOptions, SqliteInbox, SqliteInboxOptions,

@@ -7,8 +7,8 @@ mod table;
 
 use std::path::PathBuf;
 
+use aftercommit_conformance::driver::{outbox, store};
 use aftercommit_conformance::trial::Trial;
-use aftercommit_conformance::{outbox, store};
 use test_support::suites::{self, AnyOutboxFixture, AnyStore, AnyStoreFixture};
 
 use crate::sandbox;

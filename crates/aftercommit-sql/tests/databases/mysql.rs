@@ -9,7 +9,7 @@ macro_rules! on_both_servers {
         } |test, url| {
             let sandbox = $crate::sandbox::mysql::Sandbox::new(&url).await.unwrap();
             test(&sandbox).await;
-            aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
+            aftercommit_conformance::driver::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
         });
     };
 }
@@ -23,10 +23,12 @@ mod producers;
 mod read_only;
 mod setup;
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_core::MessageId;
-use aftercommit_inbox::{InboxStore as _, Session as _, StoreError};
-use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, MySqlSession};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::{MessageId, StoreError};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_sql::driver::MySqlSession;
+use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, MySqlConnection};
 
 use crate::database::billing;

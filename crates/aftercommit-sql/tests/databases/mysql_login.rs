@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-use aftercommit_core::chain;
-use aftercommit_sql::{MySqlInbox, mysql_server};
+use aftercommit_core::driver::chain;
+use aftercommit_sql::MySqlInbox;
+use aftercommit_sql::driver::mysql_server;
 use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 #[test]

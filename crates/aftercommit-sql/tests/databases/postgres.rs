@@ -23,8 +23,10 @@ mod time_settings;
 use std::time::Duration;
 
 use aftercommit_core::MessageId;
-use aftercommit_inbox::{InboxStore, Session};
-use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
+use aftercommit_sql::driver::PgSession;
+use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::PgConnectOptions;
 
 use crate::database::billing;

@@ -1,6 +1,6 @@
 //! An outbox that is opened without an inbox.
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Event, OutboxStore};

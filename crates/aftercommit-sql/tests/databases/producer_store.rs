@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxAdmin, OutboxStore, Token};
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token};
+use aftercommit_outbox::{Event, Orders, OutboxAdmin, OutboxStore};
 use aftercommit_sql::{
     MySqlInbox, MySqlOutbox, OutboxSql, PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, Statement,
 };

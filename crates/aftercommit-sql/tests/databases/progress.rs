@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, MessageId, Subscription};
-use aftercommit_inbox::Session as _;
-use aftercommit_inbox::control::{Instance, InstanceState};
-use aftercommit_inbox::failures::{Record, Scope};
-use aftercommit_inbox::retention::ProgressReport;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::control::{Instance, InstanceState};
+use aftercommit_inbox::driver::failures::{Record, Scope};
+use aftercommit_inbox::driver::retention::ProgressReport;
 use aftercommit_model_store::Edit;
 
 use crate::database::{Database, HOUR, Store, billing};

@@ -4,14 +4,12 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{Broker as _, Destination, Fault, Message, StoreError, Subscription};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Relay, Running, Token, Unsent,
-    WakeHandle,
-};
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
+use aftercommit_outbox::{Cancellation, Event, OutboxStore, Relay, Running};
 use async_trait::async_trait;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

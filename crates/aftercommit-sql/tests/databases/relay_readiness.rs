@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
 use aftercommit_memory::MemoryBroker;
-use aftercommit_outbox::{ClaimRequest, Event, Orders, OutboxStore, Relay, Token};
+use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::{Event, Orders, OutboxStore, Relay};
 
 use crate::database::{Database, HOUR};
 use crate::harness::eventually;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{MessageId, Subscription};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State};
-use aftercommit_inbox::failures::{Record, Scope};
-use aftercommit_inbox::retention::{Prune, Pruned};
-use aftercommit_inbox::{InboxAdmin as _, Session};
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, State};
+use aftercommit_inbox::driver::failures::{Record, Scope};
+use aftercommit_inbox::driver::retention::{Prune, Pruned};
+use aftercommit_inbox::driver::{InboxAdmin as _, Session};
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, SqlStore as _, Store, billing, granted, key};

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Fault, MessageId, StoreError, Subscription};
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::failures::{Record, Scope};
-use aftercommit_inbox::retention::Prune;
-use aftercommit_inbox::{InboxAdmin as _, InboxStore as _};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::InboxAdmin as _;
+use aftercommit_inbox::driver::admin::Role;
+use aftercommit_inbox::driver::failures::{Record, Scope};
+use aftercommit_inbox::driver::retention::Prune;
 use aftercommit_outbox::{Cancellation, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, PgInbox, PgInboxOptions};
 use sqlx::mysql::MySqlConnectOptions;

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Message, Subscription};
 use aftercommit_inbox::Consumer;
-use aftercommit_inbox::deployment::declare;
+use aftercommit_inbox::driver::deployment::declare;
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_outbox::admin::{Batch, OutboxFilter, Status};
-use aftercommit_outbox::{
-    ClaimRequest, Event, Orders, OutboxAdmin as _, OutboxStore as _, Relay, Running, Token,
-};
+use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::{Event, Orders, OutboxAdmin as _, OutboxStore as _, Relay, Running};
 
 use crate::database::{Database, HOUR};
 use crate::harness::{self, Recorder, eventually};

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit_core::Fault;
 use aftercommit_outbox::admin::{Batch, OutboxFilter, Status};
-use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Orders, OutboxAdmin as _, OutboxStore, Token};
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Token};
+use aftercommit_outbox::{Cancellation, Orders, OutboxAdmin as _, OutboxStore};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use futures_util::future::join_all;
 

@@ -6,7 +6,7 @@ use aftercommit_core::{Failure, Fault, Subscription};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, typed_fn};
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::SeaOrmConnection;
-use aftercommit_sql::sea_orm::Driver;
+use aftercommit_sql::driver::sea_orm::Driver;
 use sea_orm::{
     ActiveModelTrait as _, ConnAcquireErr, ConnectionTrait, DbBackend, DbErr, EntityTrait as _,
     IsolationLevel, PaginatorTrait as _, QueryOrder as _, Set, SqlErr, TransactionSession as _,

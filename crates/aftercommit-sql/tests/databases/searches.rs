@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Message, Subscription};
-use aftercommit_inbox::failures::admin::FailureEntry;
-use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_inbox::driver::failures::{Record, Scope};
+use aftercommit_inbox::letters::{FailureEntry, Letter, Query, StoredFailures};
+use aftercommit_outbox::OutboxAdmin;
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
-use aftercommit_outbox::{HasOutbox, OutboxAdmin};
+use aftercommit_outbox::driver::HasOutbox;
 
 use crate::database::{Database, SqlStore};
 
@@ -111,7 +111,7 @@ async fn id_is_found_among_many_consumers<S: SqlStore>(database: &Database<S>) {
         .execute(&format!("INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES {rows}"))
         .await;
     assert_eq!(database.store.consumers().await.unwrap(), names);
-    let mut filter = aftercommit_inbox::admin::InboxFilter::default();
+    let mut filter = aftercommit_inbox::driver::admin::InboxFilter::default();
     filter.id = Some("m".to_owned());
     assert_eq!(database.store.list(&filter, usize::MAX).await.unwrap().len(), names.len());
 }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use aftercommit_core::{Fault, MessageId};
-use aftercommit_inbox::{InboxStore as _, Session as _};
-use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::{Orders, OutboxStore as _};
 use aftercommit_sql::MySqlInboxOptions;
 use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 

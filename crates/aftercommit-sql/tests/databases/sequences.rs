@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::envelope::header;
+use aftercommit_core::driver::envelope::header;
 use aftercommit_core::{Broker as _, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Outcome, Running, Sequenced, sequenced};
 use rand::SeedableRng as _;

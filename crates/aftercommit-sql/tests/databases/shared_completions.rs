@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use aftercommit_conformance::faults::{Fault, FaultyStore, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, Message, Subscription};
-use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{
-    Consumer, Handled, Lease, LeaseHandler, LeaseRouter, Outcome, Running, Session as _, lease_fn,
-};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::lease::Acquisition;
+use aftercommit_inbox::{Consumer, Handled, Lease, LeaseHandler, LeaseRouter, Outcome, Running, lease_fn};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::sync::Semaphore;
 

@@ -3,12 +3,15 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aftercommit_conformance::store::{Act, StoreSandbox};
-use aftercommit_core::MessageId;
-use aftercommit_inbox::{Deduplicator, Fault, InboxStore, Session};
+use aftercommit_conformance::driver::store::{Act, StoreSandbox};
+use aftercommit_core::{Fault, MessageId};
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::{Deduplicator, InboxStore};
 use aftercommit_outbox::admin::{OutboxFilter, Status};
-use aftercommit_outbox::{ClaimRequest, Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token};
-use aftercommit_sql::{SqliteInbox, SqliteInboxOptions, SqliteSession};
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token};
+use aftercommit_outbox::{Orders, OutboxAdmin as _, OutboxStore as _};
+use aftercommit_sql::driver::SqliteSession;
+use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use sqlx::ConnectOptions as _;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::SqliteConnectOptions;

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::MessageId;
-use aftercommit_inbox::{Fault, InboxStore as _, Session as _, StoreError};
+use aftercommit_core::{Fault, MessageId, StoreError};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use aftercommit_inbox::{Fault, InboxStore as _, Session as _};
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use sqlx::sqlite::SqlitePoolOptions;

@@ -3,17 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::Act;
+use aftercommit_conformance::driver::store::Act;
 use aftercommit_core::{
-    Failure, FailureClass, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription,
+    Failure, FailureClass, Fault, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription,
 };
-use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::failures::{Attempt, LeaseRequest, Query, Record, Scope, StoredFailures, Transition};
-use aftercommit_inbox::letters::DeadLetterFilter;
-use aftercommit_inbox::store::Failures;
-use aftercommit_inbox::{
-    Consumer, Fault, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn,
-};
+use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
+use aftercommit_inbox::driver::{Failures, Session as _};
+use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::letters::{DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, lease_fn};
 use aftercommit_model_store::Edit;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -374,7 +372,7 @@ async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(dat
     let refusal = async |subscription| {
         let consumer = harness.consumer(Mode::Single).await;
         let started = consumer.start(Arc::new(harness.broker.connect()), subscription).await;
-        aftercommit_core::chain(&started.unwrap_err())
+        aftercommit_core::driver::chain(&started.unwrap_err())
     };
     let error = refusal(at_broker.clone().with_retry(hourly().blocking_dead_letters())).await;
     assert!(error.contains("failures_in_database"), "{error}");

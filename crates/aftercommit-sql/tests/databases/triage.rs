@@ -4,17 +4,17 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::identity::position;
-use aftercommit_core::{
-    Broker as _, Diagnostics, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription,
-};
-use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::failures::admin::{Cursor, Detail};
-use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures, cause};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::identity::position;
+use aftercommit_core::{Broker as _, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription};
+use aftercommit_inbox::driver::failures::admin::{Cursor, Detail};
+use aftercommit_inbox::driver::failures::{Record, Scope, cause};
+use aftercommit_inbox::driver::letters::{End, Objection, Summary};
+use aftercommit_inbox::driver::retention::Prune;
+use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::letters::{
-    Bulk, DeadLetterFilter, DeadLetters, End, IfHandled, Letter, Objection, Outcome, Summary,
+    Bulk, DeadLetterFilter, DeadLetters, IfHandled, Letter, Outcome, Query, StoredFailures,
 };
-use aftercommit_inbox::retention::Prune;
 use aftercommit_model_store::Edit;
 use futures_util::TryStreamExt as _;
 use rand::rngs::StdRng;
@@ -354,7 +354,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
     );
     assert_eq!(
         Vec::from_iter(exported[0].message.headers.iter().map(|(name, _)| name)),
-        [position::HEADER, aftercommit_core::origin::header::DESTINATION]
+        [position::HEADER, aftercommit_core::driver::origin::header::DESTINATION]
     );
     run(database, &Query::new(DeadLetterFilter::new().key("a")), Bulk::replay()).await;
     harness.expect(3, &[(Dead, 2)]).await;

@@ -1,7 +1,8 @@
 //! A transaction without claims works before `migrate`, as a dry run needs.
 
-use aftercommit_conformance::store::{Act, StoreSandbox};
-use aftercommit_inbox::{InboxStore, Session as _};
+use aftercommit_conformance::driver::store::{Act, StoreSandbox};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session as _;
 
 use crate::sandbox::{postgres, sqlite};
 

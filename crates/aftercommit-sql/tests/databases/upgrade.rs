@@ -1,8 +1,10 @@
 //! The migration from schema 3 to schema 4.
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox, SqliteInboxOptions};
 use sqlx::AssertSqlSafe;

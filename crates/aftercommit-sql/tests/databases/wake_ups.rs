@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Subscription};
 use aftercommit_inbox::{BatchHandler, Consumer, Deduplicator, Handled, Handler, Lease, LeaseHandler};
-use aftercommit_outbox::{
-    ClaimRequest, Destinations, Event, Orders, OutboxStore as _, Place, Relay, Token, Unsent, Verdict,
-};
+use aftercommit_outbox::driver::{ClaimRequest, Destinations, Place, Token, Unsent, Verdict};
+use aftercommit_outbox::{Event, Orders, OutboxStore as _, Relay};
 use async_trait::async_trait;
 
 use crate::database::{Database, HOUR};

@@ -1,7 +1,7 @@
 //! Parses queue URLs.
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{millis, query_pairs};
+use aftercommit_core::driver::settings::{millis, query_pairs};
 use percent_encoding::percent_decode_str;
 
 use super::Config;

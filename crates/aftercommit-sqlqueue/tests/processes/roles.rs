@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{Fault, FaultyBroker, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use aftercommit_core::{
     Broker as _, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, SettleError,
 };
-use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore as _, Session as _};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore as _};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use aftercommit_sqlqueue::SqlQueue;
 use async_trait::async_trait;

@@ -1,10 +1,9 @@
 //! The settings that a service derives from its broker, and the log of what they guarantee.
 
-use aftercommit_core::subscription::Binding;
-use aftercommit_core::{Broker, BrokerError, ConfigError, ConsumerName, Severity, Subscription};
+use aftercommit_core::{Binding, Broker, BrokerError, ConfigError, ConsumerName, Severity, Subscription};
 use aftercommit_inbox::{Consumer, InboxStore};
 
-use crate::PRODUCTS;
+use crate::connect::PRODUCTS;
 
 /// Makes a [topic subscription](Subscription::topic) read the topic itself on a broker without bindings.
 pub(super) fn adapt_topic(subscription: &mut Subscription, product: &str) -> Result<(), ConfigError> {

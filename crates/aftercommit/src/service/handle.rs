@@ -7,7 +7,7 @@ use aftercommit_admin::status::Monitor;
 use aftercommit_core::Signal;
 use aftercommit_inbox::control::PauseHandle;
 use aftercommit_inbox::{Counts, Health, Running};
-use aftercommit_outbox::WakeHandle;
+use aftercommit_outbox::driver::WakeHandle;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 

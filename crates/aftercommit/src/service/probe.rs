@@ -3,7 +3,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use aftercommit_core::{Signal, chain};
+use aftercommit_core::Signal;
+use aftercommit_core::driver::chain;
 use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(5);

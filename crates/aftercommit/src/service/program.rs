@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
-use aftercommit_inbox::deployment::Queues;
+use aftercommit_inbox::driver::deployment::Queues;
 use aftercommit_inbox::{Consumer, InboxStore, Running};
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{backoff, chain, inert};
+use aftercommit_core::driver::{backoff, chain, inert};
 use tokio::time::{Instant, sleep};
 
 use super::{ServiceError, ServiceHandle};

@@ -3,7 +3,8 @@
 use std::convert::Infallible;
 use std::future::pending;
 
-use aftercommit_core::{BoxError, BoxFuture, Signal, chain, inert};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{BoxError, BoxFuture, Signal};
 use aftercommit_inbox::InboxStore;
 use tokio_util::sync::CancellationToken;
 

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, FailureStorage, Subscription};
-use aftercommit_inbox::deployment::{BrokerMove, Queues, announce, declare};
+use aftercommit_inbox::deployment::BrokerMove;
+use aftercommit_inbox::driver::deployment::{Queues, announce, declare};
 use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
 use aftercommit_outbox::RelayError;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
@@ -13,7 +14,7 @@ use super::defaults::{adapt_topic, log_guarantees, refuse_shared_sources, verifi
 use super::handle::{StartedConsumers, StartedRelay};
 use super::retry::Halt;
 use super::{BrokerSource, Brokers, Definition, Member, Parts, ServiceError};
-use crate::{connect, product_of};
+use crate::connect::{connect, product_of};
 
 /// What has started so far. It outlives an interrupted or failed startup, so that it is shut down gracefully.
 #[derive(Default)]

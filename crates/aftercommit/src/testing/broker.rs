@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::binding_key::covers;
-use aftercommit_core::subscription::Binding;
+use aftercommit_core::driver::binding_key::covers;
+use aftercommit_core::driver::chain;
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, History, Message, Outgoing, PublishError, Publisher, Receipt,
-    Source, Subscription, chain,
+    Binding, Broker, BrokerError, Destination, Finding, History, Message, Outgoing, PublishError, Publisher,
+    Receipt, Source, Subscription,
 };
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use async_trait::async_trait;

@@ -1,7 +1,9 @@
 //! What a test can deliver.
 
-use aftercommit_core::{Destination, EventType, Message, Outgoing, environment};
-use aftercommit_outbox::{Claimed, Event, EventError};
+use aftercommit_core::driver::environment;
+use aftercommit_core::{Destination, EventType, Message, Outgoing};
+use aftercommit_outbox::driver::Claimed;
+use aftercommit_outbox::{Event, EventError};
 
 /// An [`EventType`], which gets a new id each time, or an [`Event`] or a raw [`Message`], which keep theirs.
 ///

@@ -1,6 +1,7 @@
 //! Reading dead letters without changing them.
 
-use aftercommit::inbox::letters::{Browsing, DeadLetterFilter, End};
+use aftercommit::inbox::driver::letters::{Browsing, End};
+use aftercommit::inbox::letters::DeadLetterFilter;
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, FailureClass};
 

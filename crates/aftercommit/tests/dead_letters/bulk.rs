@@ -5,10 +5,11 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, End, LettersError, Seen, Summary};
+use aftercommit::inbox::driver::letters::{End, Seen, Summary};
+use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, LettersError};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
-use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script};
 use tokio::time::Instant;
 
 use crate::fixture::{DEAD, QUEUE, broker, content, dead_letter, dead_letters, ids, keyed, subscription};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit::inbox::letters::{DeadLetterFilter, LettersError};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
-use aftercommit_conformance::faults::{Fault, FaultyBroker, Point, Script};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Point, Script};
 
 use crate::fixture::{DEAD, QUEUE, broker, dead_letter_all, ids, subscription};
 use crate::offsets::with_offsets;

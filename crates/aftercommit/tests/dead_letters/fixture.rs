@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit::core::dead_letter::ordering_key;
-use aftercommit::core::{Diagnostics, RetryPolicy};
-use aftercommit::inbox::letters::Taking;
+use aftercommit::core::RetryPolicy;
+use aftercommit::core::driver::Diagnostics;
+use aftercommit::core::driver::dead_letter::ordering_key;
+use aftercommit::inbox::driver::letters::Taking;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
 use aftercommit::{Broker, DeadLetters, Destination, FailureClass, Message, Outgoing, Subscription};
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, Objection, Outcome, Replayed};
-use aftercommit::inbox::{InboxStore, Session};
+use aftercommit::inbox::InboxStore;
+use aftercommit::inbox::driver::Session;
+use aftercommit::inbox::driver::letters::{Objection, Replayed};
+use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, Outcome};
 use aftercommit::memory::{MemoryBroker, Time};
-use aftercommit::sql::sqlx;
-use aftercommit::sql::{SqliteInbox, SqliteInboxOptions};
+use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{
     Broker, Consumer, DeadLetters, Failure, FailureClass, Handled, Message, Running, handler_fn,
 };

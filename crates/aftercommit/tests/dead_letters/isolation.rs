@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::MessageId;
-use aftercommit::inbox::{InboxStore, Session};
+use aftercommit::inbox::InboxStore;
+use aftercommit::inbox::driver::Session;
 use aftercommit::memory::Time;
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{Broker, Consumer, Destination, Handled, Message, Outgoing, handler_fn};
-use aftercommit_conformance::faults::{Fault, FaultyBroker, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};

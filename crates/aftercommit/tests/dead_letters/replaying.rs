@@ -1,7 +1,8 @@
 //! Replaying and discarding single dead letters.
 
 use aftercommit::core::{HeaderValue, Headers};
-use aftercommit::inbox::letters::{DeadLetterFilter, End, Objection, Replayed};
+use aftercommit::inbox::driver::letters::{End, Objection, Replayed};
+use aftercommit::inbox::letters::DeadLetterFilter;
 use aftercommit::memory::Time;
 use aftercommit::{Broker, FailureClass, Message, Subscription};
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use aftercommit::DeadLetters;
 use aftercommit::core::{Backlog, Batch, Capabilities, Signal, Source, SourceError};
-use aftercommit::inbox::letters::{DeadLetterFilter, End, LettersError, Taking};
+use aftercommit::inbox::driver::letters::{End, Taking};
+use aftercommit::inbox::letters::{DeadLetterFilter, LettersError};
 use aftercommit::memory::Time;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use aftercommit::core::chain;
+use aftercommit::core::driver::chain;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::{

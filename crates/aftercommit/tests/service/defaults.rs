@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::core::{BrokerError, ConsumerName, Finding, Source, chain};
-use aftercommit::inbox::RetentionStore as _;
+use aftercommit::core::driver::chain;
+use aftercommit::core::{BrokerError, ConsumerName, Finding, Source};
+use aftercommit::inbox::driver::RetentionStore as _;
 use aftercommit::memory::MemoryBroker;
 use aftercommit::{
     Broker, Consumer, Destination, Message, Outgoing, Publisher, Retention, RetryPolicy, Service,

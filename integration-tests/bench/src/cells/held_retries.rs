@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use aftercommit_core::{Message, MessageId, Subscription};
-use aftercommit_inbox::failures::{Record, Scope};
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_inbox::{Consumer, InboxStore as _, handler_fn};
 use tokio::time::timeout;
 

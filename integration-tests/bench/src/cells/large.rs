@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::Prune;
+use aftercommit_inbox::driver::retention::Prune;
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 use time::OffsetDateTime;

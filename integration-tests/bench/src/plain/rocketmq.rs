@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use aftercommit_rocketmq::Config;
-use aftercommit_rocketmq::internal::{self, Member, Session, proto};
+use aftercommit_rocketmq::driver::{self, Member, Session, proto};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -27,7 +27,7 @@ pub(super) struct Read {
 
 /// Registers a member of the topic's group, on its only broker.
 pub(crate) async fn register(url: &str, topic: &str) -> Result<(Arc<Member>, Session)> {
-    let client = internal::Client::new(Arc::new(Config::new(url)?))?;
+    let client = driver::Client::new(Arc::new(Config::new(url)?))?;
     let route = client.route(topic).await?;
     let broker = route.brokers.first().ok_or_else(|| Error::new("the topic has no broker"))?;
     let member = client.member(broker, topic, &format!("{topic}--{CONSUMER}"), "*");

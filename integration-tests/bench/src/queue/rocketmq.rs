@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_core::Broker as _;
-use aftercommit_rocketmq::internal::{Admin, Client, Names, Route, proto};
+use aftercommit_rocketmq::driver::{Admin, Client, Names, Route, proto};
 use aftercommit_rocketmq::{Config, RocketMq};
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream};

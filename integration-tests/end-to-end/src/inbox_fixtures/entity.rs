@@ -1,7 +1,7 @@
 //! The table of effects as a SeaORM entity.
 #![allow(unreachable_pub, reason = "SeaORM's macros need public items")]
 
-use aftercommit_conformance::inbox::Effect;
+use aftercommit_conformance::driver::inbox::Effect;
 use aftercommit_sql::SeaOrmConnection;
 use sea_orm::entity::prelude::*;
 use sea_orm::{NotSet, Set, TransactionSession as _, TransactionTrait as _};

@@ -1,7 +1,8 @@
 //! Reads the failure table independently of the stores. MySQL needs its own form of the last two statements.
 
-use aftercommit_core::message::json;
-use aftercommit_core::{BoxError, ConsumerName, Diagnostics, FailureClass, Message};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::message::json;
+use aftercommit_core::{BoxError, ConsumerName, FailureClass, Message};
 use time::OffsetDateTime;
 
 pub(super) const WAITING: &str = "SELECT (SELECT count(*) FROM inbox_failures WHERE state <> 'dead') + count(*) \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;

@@ -4,7 +4,7 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use aftercommit_sql::sqlx::{self, AssertSqlSafe, ConnectOptions as _};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use aftercommit_sql::sqlx::{self, ConnectOptions as _};

@@ -15,7 +15,7 @@ mod statements;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::Trigger;
+use aftercommit_conformance::driver::proxy::Trigger;
 use aftercommit_core::ConsumerName;
 use async_trait::async_trait;
 use tokio::sync::Mutex;

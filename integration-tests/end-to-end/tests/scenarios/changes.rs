@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use aftercommit::Service;
-use aftercommit::admin::{Admin, Operation, Operator, Rebuild, RebuildError};
+use aftercommit::admin::driver::RebuildError;
+use aftercommit::admin::{Admin, Operation, Operator, Rebuild};
 use aftercommit_core::{ConsumerName, Destination, EventType, Failure, History, Message, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::products::{self, Product};

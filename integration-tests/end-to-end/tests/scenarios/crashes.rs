@@ -5,7 +5,7 @@ mod fixture;
 
 use std::collections::BTreeMap;
 
-use aftercommit_conformance::faults::{Fault, Point, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, Point, Script, Seam, Side};
 use aftercommit_core::FailureStorage;
 use aftercommit_end_to_end::crash_harness::RunEnd;
 

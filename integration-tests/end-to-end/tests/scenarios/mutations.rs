@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::store::{self, Defect};
+use aftercommit_conformance::driver::store::{self, Defect};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 use aftercommit_end_to_end::until::TIMEOUT;
-use aftercommit_memory::Broken;
+use aftercommit_memory::driver::Broken;
 use test_support::memory;
 use test_support::suites::{self, AnyInboxFixture, AnyStore};
 

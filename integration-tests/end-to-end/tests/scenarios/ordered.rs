@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::{ConnectError, connect, product_of};
+use aftercommit::driver::product_of;
+use aftercommit::{ConnectError, connect};
 use aftercommit_core::{Broker, Destination, Message, Order, Severity, Source, Subscription};
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::unique_suffix;

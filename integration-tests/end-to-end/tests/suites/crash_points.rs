@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
-use aftercommit_conformance::inbox::InboxFixture;
+use aftercommit_conformance::driver::faults::{Fault, Script, Seam, Side};
+use aftercommit_conformance::driver::inbox::InboxFixture;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_end_to_end::crash_harness::RunEnd;

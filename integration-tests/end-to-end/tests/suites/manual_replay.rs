@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_conformance::trial::Trial;
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{
     BoxError, Delivery, Failure, FailureClass, HeaderValue, Message, RetryPolicy, Subscription,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture};
-use aftercommit_conformance::inbox::InboxFixture;
+use aftercommit_conformance::driver::inbox::InboxFixture;
 use aftercommit_conformance::trial::{Absent, Trial};
 use aftercommit_end_to_end::inbox_fixtures::{
     FLAVORS, MySqlInboxFixture, PostgresInboxFixture, SqliteInboxFixture,

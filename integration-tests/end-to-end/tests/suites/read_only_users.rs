@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{Fault, FaultyHandler, Script, Seam, Side};
-use aftercommit_conformance::inbox::{Effect, InboxFixture as _, InboxSandbox};
+use aftercommit_conformance::driver::faults::{Fault, FaultyHandler, Script, Seam, Side};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture as _, InboxSandbox};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{
     BoxError, Broker, BrokerError, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription,
@@ -14,8 +14,7 @@ use aftercommit_end_to_end::inbox_fixtures::PostgresInboxFixture;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::products::connect;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
-use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;

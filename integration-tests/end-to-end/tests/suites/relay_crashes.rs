@@ -7,7 +7,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{Fault, FaultyOutbox, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{BoxError, Broker, Destination, Message, Subscription};
 use aftercommit_end_to_end::cpu::cpu_time;

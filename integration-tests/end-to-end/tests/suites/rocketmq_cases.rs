@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_conformance::trial::Trial;
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::{BoxError, Broker, Destination, Message, RetryPolicy, Subscription, envelope};
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::driver::envelope;
+use aftercommit_core::{BoxError, Broker, Destination, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::products::{self, Product};
 use aftercommit_end_to_end::test_consumer::{self, Step, TestHandler, outcomes, settlements};
@@ -129,7 +130,7 @@ async fn without_name_server() -> TestResult {
     let (setup, handler) = (Setup::new(RetryPolicy::default()).await?, TestHandler::new(|_| Step::Apply));
     let broker = products::connect(&format!("rocketmq://{}", setup.proxy.addr())).await?;
     let start = || handler.consumer(&setup.database).start(Arc::clone(&broker), setup.subscription.clone());
-    let refusal = aftercommit_core::chain(&start().await.expect_err("a new consumer is refused"));
+    let refusal = aftercommit_core::driver::chain(&start().await.expect_err("a new consumer is refused"));
     assert!(refusal.contains("accept_start_position"), "{refusal}");
     let first = setup.start(&handler).await?;
     setup.until_settled("confirmed").await;

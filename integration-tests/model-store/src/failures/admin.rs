@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, MessageId, StoreError};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{ConsumerName, FailureClass, MessageId, StoreError};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::failures::admin::{
-    Backlog, Cursor, Detail, FailureAdmin, FailureEntry, Matches, Query, Span, Stats, StatsBuilder,
+use aftercommit_inbox::driver::failures::admin::{
+    Backlog, Cursor, Detail, Matches, Span, Stats, StatsBuilder,
 };
-use aftercommit_inbox::failures::{Record, Scope, State, cause};
-use aftercommit_inbox::letters::{Letter, Objection};
+use aftercommit_inbox::driver::failures::{FailureAdmin, Record, Scope, cause};
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::{FailureEntry, Letter, Query, State};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{
-    KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, State, Trigger, Unfinished,
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{
+    KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, Trigger, Unfinished,
 };
+use aftercommit_inbox::letters::State;
 
 use super::{changed_keys, changes, envelope, keys, leasing, successors, table, triggers};
 use crate::engine::Engine;

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use aftercommit_core::key_rule::keyless_partition;
-use aftercommit_inbox::failures::{Blockage, Blocker, KeyId, State, Trigger};
+use aftercommit_core::driver::key_rule::keyless_partition;
+use aftercommit_inbox::driver::failures::{Blockage, Blocker, KeyId, Trigger};
+use aftercommit_inbox::letters::State;
 
 use super::{keys, table};
 use crate::engine::Engine;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::{KeyId, Scope};
+use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use async_trait::async_trait;
 
 use super::changed_keys::{BlockingRows, Listed, Loaded, Page, blocking_states};

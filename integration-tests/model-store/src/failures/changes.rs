@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::admin::{HistoryItem, Span};
-use aftercommit_inbox::failures::{KeyId, Record, Scope, State};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_inbox::driver::failures::admin::{HistoryItem, Span};
+use aftercommit_inbox::driver::failures::{KeyId, Record, Scope};
+use aftercommit_inbox::letters::{Letter, State};
 
 use super::{successors, table};
 use crate::counters;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::failures::{Gap, KeyId, Scope};
+use aftercommit_inbox::driver::failures::{Gap, KeyId, Scope};
 
 use super::table::rows_of;
 use crate::engine::Engine;

@@ -1,10 +1,11 @@
-//! [`FailureStore::lease`](aftercommit_inbox::failures::FailureStore::lease), in the round trips of the SQL stores.
+//! [`FailureStore::lease`](aftercommit_inbox::driver::failures::FailureStore::lease), in the round trips of the SQL stores.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope, State};
+use aftercommit_inbox::driver::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
+use aftercommit_inbox::letters::State;
 
 use super::keys::{self, Order};
 use super::selection::{self, Candidate, Head, Rule};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{Record, Scope, State};
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{Record, Scope};
+use aftercommit_inbox::letters::State;
 
 use super::{changes, table};
 use crate::engine::Engine;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{FailureClass, StoreError};
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{Attempt, FailureSession, KeyId, Record, Scope, Transition, Trigger};
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{
+    Attempt, FailureSession, KeyId, Record, Scope, Transition, Trigger,
+};
 use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 

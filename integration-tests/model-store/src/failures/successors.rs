@@ -1,9 +1,9 @@
 //! Records the message that follows a dead letter, and finds the dead letters that it has overtaken.
 
 use aftercommit_core::MessageId;
-use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{KeyId, Record, Trigger};
-use aftercommit_inbox::letters::Objection;
+use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::failures::{KeyId, Record, Trigger};
+use aftercommit_inbox::driver::letters::Objection;
 
 use super::{keys, table};
 use crate::engine::Engine;

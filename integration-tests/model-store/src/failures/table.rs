@@ -1,8 +1,9 @@
 //! The failure table together with its indexes.
 
 use aftercommit_core::Message;
-use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_inbox::failures::{KeyId, Record, Scope, State};
+use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit_inbox::driver::failures::{KeyId, Record, Scope};
+use aftercommit_inbox::letters::State;
 
 use super::envelope;
 use crate::engine::Engine;

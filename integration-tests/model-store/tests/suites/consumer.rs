@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, MessageId, Outgoing, Subscription};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey};
-use aftercommit_inbox::{
-    Consumer, Handled, InboxStore as _, LeaseStore as _, Outcome, Session as _, handler_fn, lease_fn,
-};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::driver::{LeaseStore as _, Session as _};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, lease_fn};
 use aftercommit_model_store::{Database, Loss, ModelStore, Reply};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::{Instant, sleep};

@@ -4,17 +4,18 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_core::envelope::header;
+use aftercommit_core::driver::envelope::header;
 use aftercommit_core::{
     Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, RetryPolicy,
     Subscription,
 };
-use aftercommit_inbox::failures::{Query, State, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::{
-    Consumer, Handled, InboxStore as _, Lease, Outcome, Session as _, handler_fn, lease_fn, sequenced,
+    Consumer, Handled, InboxStore as _, Lease, Outcome, handler_fn, lease_fn, sequenced,
 };
-use aftercommit_memory::{Distribution, MemoryBroker};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_memory::driver::Distribution;
 use aftercommit_model_store::{Connection, Database, ModelStore, Reply};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::sleep;

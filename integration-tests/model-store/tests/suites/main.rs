@@ -8,7 +8,7 @@ macro_rules! trials {
         pub(crate) fn trials() -> Vec<crate::Trial> {
             vec![$({
                 let body: crate::trial::Body = Arc::new(|| Box::pin(async {
-                    let database = Database::new(aftercommit_core::environment::now_utc());
+                    let database = Database::new(aftercommit_core::driver::environment::now_utc());
                     $test(&database, &database.connect(4)).await;
                     Ok(())
                 }));

@@ -4,17 +4,14 @@ use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use aftercommit_core::environment::now_utc;
+use aftercommit_core::driver::environment::now_utc;
 use aftercommit_core::{ConsumerName, FailureClass, Fault, Message, MessageId, StoreError, Subscription};
-use aftercommit_inbox::failures::{
-    Attempt, LeaseRequest, Query, Record, Scope, State, StoredFailures, Transition,
-};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey};
-use aftercommit_inbox::letters::Bulk;
-use aftercommit_inbox::retention::Prune;
-use aftercommit_inbox::{
-    InboxStore as _, LeaseStore as _, RetentionStore as _, SequenceStore as _, Session as _,
-};
+use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::driver::retention::Prune;
+use aftercommit_inbox::driver::{LeaseStore as _, RetentionStore as _, Session as _};
+use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
+use aftercommit_inbox::{InboxStore as _, SequenceStore as _};
 use aftercommit_model_store::{Change, Database, Loss, ModelSession, ModelStore, Reply};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Failure, MessageId, RetryPolicy, Subscription};
-use aftercommit_inbox::failures::{Query, State, StoredFailures};
-use aftercommit_inbox::lease::{NoResponse, Throttled};
-use aftercommit_inbox::{
-    Consumer, Handled, InboxAdmin as _, InboxStore as _, Lease, Outcome, Running, Session as _, lease_fn,
-};
+use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
+use aftercommit_inbox::lease::Throttled;
+use aftercommit_inbox::letters::{Query, State, StoredFailures};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Lease, Outcome, Running, lease_fn};
 use aftercommit_model_store::{Database, ModelStore, Reply};
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::FailureClass;
-use aftercommit_inbox::failures::State;
-use aftercommit_memory::QueueKind;
+use aftercommit_inbox::letters::State;
+use aftercommit_memory::driver::QueueKind;
 
 use super::quiet::was_quiet;
 use super::view::{Entry, MessageView, View};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::letters::State;
 
 use super::quiet::is_quiet;
 use super::view::View;

@@ -1,6 +1,6 @@
 //! A message overtakes an earlier one of its key only where the settings allow that.
 
-use aftercommit_memory::Distribution;
+use aftercommit_memory::driver::Distribution;
 
 use super::view::View;
 use super::{Rule, Violation};

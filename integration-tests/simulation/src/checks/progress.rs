@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_inbox::failures::State;
-use aftercommit_memory::QueueKind;
+use aftercommit_inbox::letters::State;
+use aftercommit_memory::driver::QueueKind;
 
 use super::attempts::delay_after;
 use super::view::View;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
-use aftercommit_inbox::lease::NoResponse;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::lease::NoResponse;
 use aftercommit_inbox::{
-    BatchHandler, Consumer, Handled, Handler, InboxStore as _, Lease, LeaseHandler, Session as _, sequenced,
+    BatchHandler, Consumer, Handled, Handler, InboxStore as _, Lease, LeaseHandler, sequenced,
 };
 use aftercommit_model_store::{Connection, ModelStore};
 use async_trait::async_trait;

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit::{Service, ServiceError};
-use aftercommit_core::chain;
-use aftercommit_core::environment::Environment as _;
+use aftercommit_core::driver::chain;
+use aftercommit_core::driver::environment::Environment as _;
 use aftercommit_inbox::ConsumerError;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_model_store::ModelStore;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_memory::{Depth, Loss};
+use aftercommit_memory::driver::{Depth, Loss};
 use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_inbox::DeadLetters;
-use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, IfHandled, Letter, Objection, Outcome, Summary};
+use aftercommit_inbox::driver::letters::{Objection, Summary};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, IfHandled, Letter, Outcome, Query, StoredFailures};
 use tokio::time::sleep;
 
 use super::World;

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use aftercommit_core::BoxFuture;
-use aftercommit_core::environment::{self, Environment};
+use aftercommit_core::driver::environment::{self, Environment};
 use parking_lot::Mutex;
 use rand::Rng;
 use time::OffsetDateTime;

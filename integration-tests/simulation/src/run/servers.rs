@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, Broker as _, Delay};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_memory::{self as memory, Activity, MemoryBroker, QueueKind};
+use aftercommit_memory::driver::{Activity, QueueKind};
+use aftercommit_memory::{self as memory, MemoryBroker};
 use aftercommit_model_store::{Change, ClientId, Database, Loss, ModelStore, Reply, Statement};
 use parking_lot::Mutex;
 use rand::RngExt as _;
@@ -32,7 +33,7 @@ pub(super) struct Servers {
     pub(super) producer: MemoryBroker,
     pub(super) database: Database,
     /// The instance of each client.
-    broker_clients: Arc<Mutex<BTreeMap<memory::ClientId, usize>>>,
+    broker_clients: Arc<Mutex<BTreeMap<memory::driver::ClientId, usize>>>,
     database_clients: Arc<Mutex<BTreeMap<ClientId, usize>>>,
     loses_next_statement: Arc<AtomicBool>,
 }
@@ -109,14 +110,18 @@ impl Servers {
             };
             let instance = instances.lock().get(client).copied();
             let step = match (change, instance) {
-                (memory::Change::Stored, None) if *client == producer => Step::Published,
-                (memory::Change::Stored, None) if entry.kind != QueueKind::DeadLetters => Step::Replayed,
-                (memory::Change::Stored, Some(_)) => Step::Copied(entry.kind),
-                (memory::Change::Delivered(_), Some(_)) => {
+                (memory::driver::Change::Stored, None) if *client == producer => Step::Published,
+                (memory::driver::Change::Stored, None) if entry.kind != QueueKind::DeadLetters => {
+                    Step::Replayed
+                }
+                (memory::driver::Change::Stored, Some(_)) => Step::Copied(entry.kind),
+                (memory::driver::Change::Delivered(_), Some(_)) => {
                     Step::Delivered { is_repeat: !delivered.insert(entry.position) }
                 }
-                (memory::Change::Acknowledged(settled), Some(_)) => Step::Acknowledged(*settled),
-                (memory::Change::Released(_) | memory::Change::Requeued, Some(_)) => Step::Returned,
+                (memory::driver::Change::Acknowledged(settled), Some(_)) => Step::Acknowledged(*settled),
+                (memory::driver::Change::Released(_) | memory::driver::Change::Requeued, Some(_)) => {
+                    Step::Returned
+                }
                 _ => return,
             };
             if let Some(number) = number_of(&entry.message) {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_core::envelope::header;
-use aftercommit_memory::Distribution;
+use aftercommit_core::driver::envelope::header;
+use aftercommit_memory::driver::Distribution;
 use rand::RngExt as _;
 
 use super::faults::Scheduled;

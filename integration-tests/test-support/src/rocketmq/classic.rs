@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime};
 
-use aftercommit_conformance::poll::Pacer;
+use aftercommit_conformance::driver::poll::Pacer;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

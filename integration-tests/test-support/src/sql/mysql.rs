@@ -7,8 +7,9 @@ use std::str::FromStr as _;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::BoxError;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;

@@ -6,10 +6,12 @@ use std::net::ToSocketAddrs;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::BoxError;
-use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
+use aftercommit_sql::driver::PgSession;
+use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
@@ -247,7 +249,8 @@ fn statement(act: Act<'_>) -> Result<&'static str, BoxError> {
 /// A session inside a transaction that claimed one id of `billing`.
 pub async fn claimed(store: &PgInbox, id: &str) -> Result<PgSession, BoxError> {
     use aftercommit_core::{ConsumerName, MessageId};
-    use aftercommit_inbox::{InboxStore, Session};
+    use aftercommit_inbox::InboxStore;
+    use aftercommit_inbox::driver::Session;
     let mut session = store.open().await?;
     session.begin().await?;
     let claimed = session.claim(&ConsumerName::new("billing")?, &[&MessageId::new(id)?]).await?;

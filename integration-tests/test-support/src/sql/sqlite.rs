@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::{Ability, Act, Attempts, StoreFixture, StoreSandbox};
+use aftercommit_conformance::driver::store::{Ability, Act, Attempts, StoreFixture, StoreSandbox};
 use aftercommit_core::BoxError;
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use async_trait::async_trait;

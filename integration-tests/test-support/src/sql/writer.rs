@@ -1,6 +1,6 @@
 //! A producer's connection, for the outbox suite.
 
-use aftercommit_conformance::outbox::Writer;
+use aftercommit_conformance::driver::outbox::Writer;
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxStore;
 use async_trait::async_trait;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::driver::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::InboxStore;
 

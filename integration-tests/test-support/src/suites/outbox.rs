@@ -5,12 +5,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::{BoxError, StoreError, Subscription};
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxAdmin, OutboxStore, Token, Unsent,
-};
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent};
+use aftercommit_outbox::{Cancellation, Event, OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -76,7 +75,7 @@ erase! {
     and AnyOutbox to |this| this.store, { type Connection = AnyWriter; }
     fn product() -> &'static str;
     fn wake_relays() -> ();
-    async fn forward_wake_ups(relay: aftercommit_outbox::WakeHandle) -> ();
+    async fn forward_wake_ups(relay: aftercommit_outbox::driver::WakeHandle) -> ();
     async fn check() -> Result<()>;
     async fn append(db: &mut AnyWriter => typed, events: &[Event]) -> Result<()>;
     async fn schedule(db: &mut AnyWriter => typed, events: &[Event], not_before: SystemTime) -> Result<()>;
@@ -95,9 +94,9 @@ erase! {
     async fn revoke_claims(grace: Duration) -> Result<()>;
     async fn republish(published: RangeInclusive<OffsetDateTime>, limit: usize) -> Result<usize>;
     async fn prune_before(time: OffsetDateTime, age: Duration, limit: usize) -> Result<usize>;
-    async fn record_heartbeat(heartbeat: &aftercommit_core::facts::RelayHeartbeat) -> Result<()>;
-    async fn running_relays() -> Result<Vec<aftercommit_core::facts::RelayHeartbeat>>;
-    async fn last_relay() -> Result<Option<aftercommit_core::facts::RelayHeartbeat>>;
+    async fn record_heartbeat(heartbeat: &aftercommit_core::driver::facts::RelayHeartbeat) -> Result<()>;
+    async fn running_relays() -> Result<Vec<aftercommit_core::driver::facts::RelayHeartbeat>>;
+    async fn last_relay() -> Result<Option<aftercommit_core::driver::facts::RelayHeartbeat>>;
 }
 
 forward! {

@@ -3,10 +3,10 @@
 use std::any::Any;
 use std::time::Instant;
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{Counters, NextClaim};
-use aftercommit_inbox::{Failures, Session, StoreError};
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::driver::failures::FailureSession;
+use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
 /// A session of an [`AnyStore`](super::AnyStore). It is also the handler's connection, whose type must be sized.

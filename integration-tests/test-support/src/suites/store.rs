@@ -5,16 +5,15 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Finding};
-use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Role, Summary};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::store::SharedState;
-use aftercommit_inbox::{
-    Advance, Fault, InboxAdmin, InboxStore, LeaseStore, RetentionStore, SequenceStore, StoreError,
-};
+use aftercommit_core::{ConsumerName, Fault, Finding, StoreError};
+use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, Role, Summary};
+use aftercommit_inbox::driver::control::ConsumerControl;
+use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
+use aftercommit_inbox::driver::store::SharedState;
+use aftercommit_inbox::driver::{Advance, InboxAdmin, LeaseStore, RetentionStore};
+use aftercommit_inbox::{InboxStore, SequenceStore};
 use time::OffsetDateTime;
 
 use super::AnySession;

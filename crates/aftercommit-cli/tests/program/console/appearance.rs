@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use aftercommit::core::{FailureClass, MessageId};
 use aftercommit::inbox::InboxStore as _;
-use aftercommit::inbox::failures::{Record, Scope};
+use aftercommit::inbox::driver::failures::{Record, Scope};
 use aftercommit::inbox::letters::Letter;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::{Message, Subscription};

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::{Backlog, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::{Backlog, FailureClass, Message, Outgoing, Redelivery};
 
 use super::message::{every_type, expect_equal};
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure};
@@ -47,7 +48,7 @@ async fn dead_letter_is_read_back_unchanged(sandbox: Arc<dyn BrokerSandbox>) -> 
     }
     let mut original = expected.clone();
     for headers in [&mut original.headers, &mut received.headers] {
-        headers.retain(|name, _| !name.starts_with(aftercommit_core::dead_letter::HEADER_PREFIX));
+        headers.retain(|name, _| !name.starts_with(aftercommit_core::driver::dead_letter::HEADER_PREFIX));
     }
     expect_equal(&original, &received)?;
     ack(delivery).await?;

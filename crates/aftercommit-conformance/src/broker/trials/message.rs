@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::HEADER_PREFIX;
+use aftercommit_core::driver::dead_letter::HEADER_PREFIX;
 use aftercommit_core::{BoxError, HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use time::OffsetDateTime;

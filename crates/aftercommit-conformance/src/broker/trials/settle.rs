@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::broker::check_failure_storage;
+use aftercommit_core::driver::broker::check_failure_storage;
 use aftercommit_core::{
     BoxError, Delivery, Hint, Message, Redelivered, Redelivery, SettleError, Settled, Source,
 };

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{
-    BoxError, BrokerError, Diagnostics, FailureClass, Finding, Message, Progress, RetryPolicy, Severity,
-};
+use aftercommit_core::driver::{Diagnostics, Progress};
+use aftercommit_core::{BoxError, BrokerError, FailureClass, Finding, Message, RetryPolicy, Severity};
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure};
 use crate::broker::fixture::Ability;

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 
-use aftercommit_core::handover::Handover;
-use aftercommit_core::{Broker, BrokerError, Finding, Progress, Publisher, Source, Subscription};
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::handover::Handover;
+use aftercommit_core::{Broker, BrokerError, Finding, Publisher, Source, Subscription};
 use async_trait::async_trait;
 
 use crate::faults::{FaultyBroker, Script};

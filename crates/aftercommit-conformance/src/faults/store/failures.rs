@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::StoreError;
-use aftercommit_inbox::failures::{
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::driver::failures::{
     Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
     Unfinished,
 };

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::{LeaseStore, RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
+use aftercommit_inbox::driver::{LeaseStore, RetentionStore};
 use async_trait::async_trait;
 
 use super::FaultyStore;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 
 use crate::faults::script::Injected;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
-use aftercommit_inbox::store::{Counters, NextClaim};
-use aftercommit_inbox::{Failures, Fault, Session, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::failures::{FailureSession, KeyId, Record, Scope, Transition};
+use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
 use super::outage::{Outage, unavailable, unknown};

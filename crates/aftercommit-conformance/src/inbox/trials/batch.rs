@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::RetryPolicy;
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Converter, IdPolicy, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 use async_trait::async_trait;

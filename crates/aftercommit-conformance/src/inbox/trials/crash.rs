@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{Hint, MessageId, RetryPolicy};
-use aftercommit_inbox::{InboxStore, Outcome, Session as _};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
 use crate::inbox::case::cases;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::environment::now_utc;
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::driver::environment::now_utc;
 use aftercommit_core::{Delay, HeaderValue, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 

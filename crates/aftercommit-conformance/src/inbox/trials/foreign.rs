@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_inbox::{Handled, InboxStore, Outcome, typed};
 use bytes::Bytes;

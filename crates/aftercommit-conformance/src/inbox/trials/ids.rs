@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::identity::Field;
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::driver::identity::Field;
 use aftercommit_core::{HeaderValue, IdPolicy, IdSource, Message, MissingId, PublishError};
 use aftercommit_inbox::{InboxStore, Outcome};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, IdPolicy, IdSource, Message, Outgoing};
 use aftercommit_inbox::{ConsumerError, InboxStore, Outcome, Router};
 

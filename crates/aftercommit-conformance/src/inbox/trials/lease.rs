@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
-use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Consumer, Lease, Outcome, Session as _, metric};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::lease::Acquisition;
+use aftercommit_inbox::{Consumer, Lease, Outcome, metric};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_inbox::control::InstanceState;
+use aftercommit_inbox::driver::control::InstanceState;
 use tokio::sync::Semaphore;
 
 use crate::inbox::case::cases;

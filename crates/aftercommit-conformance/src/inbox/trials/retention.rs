@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, RetryPolicy};
-use aftercommit_inbox::admin::{State, Summary};
-use aftercommit_inbox::letters::{DeadLetterFilter, Objection, Replayed};
-use aftercommit_inbox::retention::{ProgressReport, Prune};
+use aftercommit_inbox::driver::admin::{State, Summary};
+use aftercommit_inbox::driver::letters::{Objection, Replayed};
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune};
+use aftercommit_inbox::letters::DeadLetterFilter;
 use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{
     BoxError, Delay, Destination, FailureClass, HeaderValue, Headers, IdPolicy, Message, MissingId,
     RetryPolicy, Subscription,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
-use aftercommit_inbox::lease::Acquisition;
+use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_inbox::{Lease, Outcome, metric};
 
 use crate::inbox::case::cases;

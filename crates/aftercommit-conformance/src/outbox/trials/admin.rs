@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use aftercommit_outbox::OutboxStore;
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
-use aftercommit_outbox::{OutboxStore, Verdict};
+use aftercommit_outbox::driver::Verdict;
 
 use crate::case::cases;
 use crate::outbox::context::{Case, Claim, LEASE, TestContext, TestResult, ensure, event, sequenced};

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::{
-    ClaimRequest, Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict,
-};
+use aftercommit_outbox::driver::{ClaimRequest, Destinations, Place, Token, Unsent, Verdict};
+use aftercommit_outbox::{Event, Orders, OutboxStore};
 
 use crate::case::cases;
 use crate::outbox::context::{Ability, Case, LEASE, TestContext, TestResult, ensure, event, sequenced};

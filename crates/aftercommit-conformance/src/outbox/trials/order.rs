@@ -1,6 +1,7 @@
 //! The order of an aggregate's events.
 
-use aftercommit_outbox::{Order, Orders, OutboxStore, Unsent, Verdict};
+use aftercommit_outbox::driver::{Unsent, Verdict};
+use aftercommit_outbox::{Order, Orders, OutboxStore};
 
 use crate::case::cases;
 use crate::outbox::context::{

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::{Backlog, Event, OutboxStore, Verdict};
+use aftercommit_outbox::driver::{Backlog, Verdict};
+use aftercommit_outbox::{Event, OutboxStore};
 use time::OffsetDateTime;
 
 use crate::case::cases;

@@ -2,7 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, MessageId};
-use aftercommit_inbox::{InboxStore, Session};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 use async_trait::async_trait;
 
 use super::{Broken, BrokenStore};

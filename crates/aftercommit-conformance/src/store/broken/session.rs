@@ -2,10 +2,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{Counters, NextClaim};
-use aftercommit_inbox::{Failures, Fault, Session, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::failures::FailureSession;
+use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use time::OffsetDateTime;

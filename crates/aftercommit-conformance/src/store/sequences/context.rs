@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::envelope::header;
-use aftercommit_core::{BoxError, Broker, ConsumerName, Failure, HeaderValue, Message};
-use aftercommit_inbox::{Fault, Handled, Handler, InboxStore, SequenceStore, Sequenced, Session, sequenced};
+use aftercommit_core::driver::envelope::header;
+use aftercommit_core::{BoxError, Broker, ConsumerName, Failure, Fault, HeaderValue, Message};
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::{Handled, Handler, InboxStore, SequenceStore, Sequenced, sequenced};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
@@ -154,6 +155,6 @@ pub(super) fn with_text_sequence(mut event: Message) -> Message {
 
 /// The aggregate id followed by the sequence number.
 pub(super) fn name(event: &Message) -> String {
-    let number = aftercommit_core::envelope::text(&event.headers, header::SEQUENCE);
+    let number = aftercommit_core::driver::envelope::text(&event.headers, header::SEQUENCE);
     format!("{}{}", event.aggregate_id.as_deref().unwrap_or("-"), number.as_deref().unwrap_or("-"))
 }

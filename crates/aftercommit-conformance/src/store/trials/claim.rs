@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName};
-use aftercommit_inbox::{InboxStore, Session};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{

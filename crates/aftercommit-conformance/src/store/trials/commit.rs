@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};

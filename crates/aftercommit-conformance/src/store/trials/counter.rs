@@ -1,7 +1,8 @@
 //! Failure and start counters, which commit independently of the handler's transaction.
 
 use aftercommit_core::{BoxError, ConsumerName};
-use aftercommit_inbox::{InboxStore, Session};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{CONSUMER, Case, Sandbox, TestContext, TestResult, ensure, id, ids};

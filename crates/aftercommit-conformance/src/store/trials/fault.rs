@@ -3,8 +3,9 @@
 use std::error::Error;
 use std::fmt;
 
-use aftercommit_core::BoxError;
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::{BoxError, Fault};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, fault, ids};

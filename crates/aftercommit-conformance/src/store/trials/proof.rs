@@ -1,6 +1,8 @@
 //! The proof before COMMIT detects anything a handler did to break the transaction.
 
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{

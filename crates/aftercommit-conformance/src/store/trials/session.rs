@@ -1,7 +1,8 @@
 //! Sessions clean up when dropped and do not exhaust the pool.
 
-use aftercommit_core::BoxError;
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::{BoxError, Fault};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};

@@ -1,7 +1,7 @@
 //! Migrations and the startup check.
 
-use aftercommit_core::BoxError;
-use aftercommit_inbox::{Fault, InboxStore};
+use aftercommit_core::{BoxError, Fault};
+use aftercommit_inbox::InboxStore;
 
 use crate::case::cases;
 use crate::store::context::{Case, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};

@@ -1,6 +1,8 @@
 //! Claims and the handler's writes commit or roll back together.
 
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{Case, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, StoreError, backoff};
+use aftercommit_core::driver::backoff;
+use aftercommit_core::{ConsumerName, Fault, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{FailureEntry, Query, Span, StoredFailures};

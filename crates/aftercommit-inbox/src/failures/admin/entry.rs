@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use aftercommit_core::{Message, MessageId, message};
+use aftercommit_core::driver::message;
+use aftercommit_core::{Message, MessageId};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};

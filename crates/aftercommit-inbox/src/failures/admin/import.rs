@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use aftercommit_core::dead_letter::{header, ordering_key, remove_diagnostics};
-use aftercommit_core::{Message, MessageId, origin};
+use aftercommit_core::driver::dead_letter::{header, ordering_key, remove_diagnostics};
+use aftercommit_core::driver::origin;
+use aftercommit_core::{Message, MessageId};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;

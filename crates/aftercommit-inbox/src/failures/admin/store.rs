@@ -93,7 +93,7 @@ pub trait FailureAdmin: Send + Sync {
     async fn dead_letter(&self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
 
     /// Moves the next batch of rows after an id to another source of their consumer, durably, and returns them in order. A leased
-    /// key is a [`Fault::Conflict`](crate::Fault::Conflict).
+    /// key is a [`Fault::Conflict`](aftercommit_core::Fault::Conflict).
     async fn move_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError>;
 
     /// As [`move_rows`](Self::move_rows), to a source that has delivered no message yet. Nothing can have

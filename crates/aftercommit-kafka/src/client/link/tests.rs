@@ -1,6 +1,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
-use aftercommit_conformance::proxy::{Direction, Proxy};
+use aftercommit_conformance::driver::proxy::Direction;
+use aftercommit_conformance::proxy::Proxy;
 use rdkafka::mocking::MockCluster;
 
 use super::*;

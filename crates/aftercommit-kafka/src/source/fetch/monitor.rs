@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use aftercommit_core::facts::Loss;
+use aftercommit_core::driver::facts::Loss;
 use metrics::{Counter, counter};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::statistics::Statistics;

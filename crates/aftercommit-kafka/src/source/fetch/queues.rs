@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit_core::driver::budget::DEFAULT_MEMORY_BUDGET;
 use parking_lot::{Mutex, MutexGuard};
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::KafkaError;

@@ -2,7 +2,7 @@ use std::io;
 use std::time::Duration;
 
 use aftercommit::kafka::Config;
-use aftercommit::kafka::internal::client_config;
+use aftercommit::kafka::driver::client_config;
 use aftercommit_diagnostics::Advice;
 use futures_util::future::select_ok;
 use rdkafka::config::ClientConfig;

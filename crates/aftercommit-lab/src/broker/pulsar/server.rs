@@ -1,5 +1,5 @@
 use aftercommit::pulsar::Config;
-use aftercommit::pulsar::internal::{Rest, api_reason};
+use aftercommit::pulsar::driver::{Rest, api_reason};
 use ureq::http::Method;
 
 use super::TIMEOUT;

@@ -15,7 +15,8 @@ impl Server {
         // The parsers' errors could quote the URL.
         let invalid = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
         // An experiment runs on one node.
-        let text = aftercommit::core::settings::url_per_host(text).into_iter().next().ok_or_else(invalid)?;
+        let text =
+            aftercommit::core::driver::settings::url_per_host(text).into_iter().next().ok_or_else(invalid)?;
         let url = Url::parse(&text).map_err(|_| invalid())?;
         let mut uri: AMQPUri = text.parse().map_err(|_| invalid())?;
         // lapin would treat an IPv6 address as localhost.

@@ -8,7 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, Subscription, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{StoreError, Subscription};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 

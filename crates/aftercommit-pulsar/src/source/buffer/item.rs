@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::budget::Buffered;
+use aftercommit_core::driver::budget::Buffered;
 use aftercommit_core::{Message, Redelivered, Settled, SourceError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use aftercommit_core::Waiting;
+use aftercommit_core::driver::Waiting;
 use tokio::time::Instant;
 
 use super::item::{Item, Settlement};

@@ -4,7 +4,8 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::{Broker as _, Delivery, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use test_support::pulsar::server::route_config;
 

@@ -2,7 +2,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
 use aftercommit_core::{Message, PublishError, Redelivery, SettleError};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};

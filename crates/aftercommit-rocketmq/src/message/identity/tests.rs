@@ -1,7 +1,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use aftercommit_core::identity::{Resolved, position};
+use aftercommit_core::driver::identity::{Resolved, position};
 use aftercommit_core::{IdPolicy, Origin};
 
 use super::*;

@@ -3,8 +3,8 @@
 //! The server checks privileges when it prepares a statement, including those of roles, which the information schema omits. It tells
 //! only a user who has a privilege on a table whether that exists.
 
-use aftercommit_inbox::StoreError;
-use aftercommit_inbox::admin::Role;
+use aftercommit_core::StoreError;
+use aftercommit_inbox::driver::admin::Role;
 
 use super::fault;
 use super::inbox::MySqlInbox;

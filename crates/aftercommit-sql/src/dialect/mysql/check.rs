@@ -1,8 +1,7 @@
 //! A worker's startup check, and the server's durability settings.
 
-use aftercommit_core::{BoxFuture, Finding};
-use aftercommit_inbox::StoreError;
-use aftercommit_inbox::admin::Role;
+use aftercommit_core::{BoxFuture, Finding, StoreError};
+use aftercommit_inbox::driver::admin::Role;
 
 use super::inbox::MySqlInbox;
 use super::settings::{self, Settings};

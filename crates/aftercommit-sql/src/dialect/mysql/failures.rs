@@ -1,6 +1,6 @@
 //! `FailureSession` for MySQL.
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 
 use super::driver::decode;
 use super::fault;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
+use aftercommit_core::StoreError;
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::LeaseStore;
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 use sqlx::mysql::MySqlConnection;

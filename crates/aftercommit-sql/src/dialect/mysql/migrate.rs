@@ -6,9 +6,8 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use aftercommit_core::BoxFuture;
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{BoxFuture, Fault, StoreError};
+use aftercommit_inbox::driver::admin::Role;
 use sqlx::Connection as _;
 use sqlx::mysql::MySqlConnection;
 

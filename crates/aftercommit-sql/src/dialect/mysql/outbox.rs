@@ -11,14 +11,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::handling::is_rebuilding;
 use aftercommit_core::{StoreError, Subscription};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
-};
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
+use aftercommit_outbox::{Cancellation, Event, OutboxStore};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::mysql::{MySqlConnection, MySqlPool, MySqlRow};
@@ -164,7 +163,7 @@ impl MySqlOutbox {
     }
 }
 
-impl aftercommit_inbox::store::IntoInbox for MySqlOutbox {
+impl aftercommit_inbox::driver::store::IntoInbox for MySqlOutbox {
     type Inbox = MySqlInbox;
 
     fn into_inbox(self) -> MySqlInbox {

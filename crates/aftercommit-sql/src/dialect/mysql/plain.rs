@@ -5,9 +5,8 @@
 //! - `autocommit` is off, so writes that follow an ignored deadlock begin another transaction. That one lacks the savepoint which the
 //!   proof releases, and is rolled back.
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::store::PartlyApplied;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::store::PartlyApplied;
 
 use super::claims::{RELEASE, SAVEPOINT, Transaction};
 use super::fault;

@@ -3,9 +3,9 @@
 //! A prune walks the primary key, which is the table's physical order. That needs no index on `processed_at`, which every insert would
 //! pay for.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::{RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::driver::RetentionStore;
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use async_trait::async_trait;
 
 use super::inbox::MySqlInbox;

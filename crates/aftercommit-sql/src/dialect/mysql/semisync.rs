@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 
 use super::fault;
 use super::session::MySqlSession;

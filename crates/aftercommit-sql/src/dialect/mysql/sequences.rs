@@ -2,8 +2,9 @@
 //!
 //! A handler's transaction may have an old snapshot, so every read in it is a locking one.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::{Advance, Fault, SequenceStore, StoreError};
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::SequenceStore;
+use aftercommit_inbox::driver::Advance;
 use async_trait::async_trait;
 use sqlx::mysql::MySqlConnection;
 

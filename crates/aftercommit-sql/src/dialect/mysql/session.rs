@@ -1,10 +1,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{Counters, NextClaim};
-use aftercommit_inbox::{Failures, Session, StoreError};
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::driver::failures::FailureSession;
+use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
 use sqlx::pool::PoolConnection;

@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 
-use aftercommit_core::Finding;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, Finding, StoreError};
 
 use crate::durability::Unsafe;
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
+use aftercommit_inbox::driver::store::CLAIM_LOCK_TIMEOUT;
 
 use super::options::MySqlInboxOptions;
 

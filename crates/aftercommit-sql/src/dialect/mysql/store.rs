@@ -4,8 +4,9 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, ConsumerName, Finding, chain, inert};
-use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{BoxFuture, ConsumerName, Fault, Finding, StoreError};
+use aftercommit_inbox::InboxStore;
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions, MySqlSslMode};
 use sqlx::pool::PoolConnection;
@@ -58,7 +59,7 @@ impl MySqlInbox {
     /// If the URL does not require TLS and the server's is unusable, it logs a warning, and the pool connects without it.
     ///
     /// # Errors
-    /// [`Fault::Refused`] if the URL is invalid (see [`mysql_server`](crate::mysql_server)), [`Fault::Unavailable`] if the server is
+    /// [`Fault::Refused`] if the URL is invalid (see [`mysql_server`](crate::url::mysql_server)), [`Fault::Unavailable`] if the server is
     /// unreachable. Neither error contains the URL.
     ///
     /// # Cancel safety
@@ -266,7 +267,7 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
 
 impl_inbox_admin!(MySqlInbox, access::check, check::diagnose);
 
-impl aftercommit_outbox::HasOutbox for MySqlInbox {
+impl aftercommit_outbox::driver::HasOutbox for MySqlInbox {
     type Outbox = MySqlOutbox;
 
     fn outbox(&self) -> MySqlOutbox {

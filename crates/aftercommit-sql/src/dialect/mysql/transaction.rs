@@ -10,9 +10,8 @@
 
 use std::time::Instant;
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::store::NextClaim;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::store::NextClaim;
 use futures_util::TryStreamExt as _;
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};

@@ -1,7 +1,7 @@
 //! Checks the tables' version, their existence and a [role](crate::roles)'s privileges on them.
 
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::admin::Role;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 

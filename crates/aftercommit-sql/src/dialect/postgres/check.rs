@@ -1,9 +1,8 @@
 //! A worker's startup check, and the server's durability settings.
 
-use aftercommit_core::Finding;
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::control::facts::Side;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, Finding, StoreError};
+use aftercommit_inbox::driver::admin::Role;
+use aftercommit_inbox::driver::control::facts::Side;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{Connection, Row};
 

@@ -1,6 +1,6 @@
 //! Classifies PostgreSQL errors by SQLSTATE. Messages depend on `lc_messages` and are never inspected.
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
 

@@ -1,7 +1,7 @@
 //! Migrations, tracked in their own table because `sqlx::migrate!` belongs to the application.
 
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::admin::Role;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
 

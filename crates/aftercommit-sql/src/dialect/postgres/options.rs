@@ -146,7 +146,7 @@ impl PgInboxOptions {
     ///
     /// The store reads both on one extra connection: in [`connect_with`](crate::PgInbox::connect_with), or at the first use
     /// of a pool that the application opened, and again after a switch to another host. It fails if it cannot. The settings
-    /// last for each transaction of a [`PgSession`](crate::PgSession); other users of the pool keep sqlx's.
+    /// last for each transaction of a [`PgSession`](crate::dialect::postgres::PgSession); other users of the pool keep sqlx's.
     ///
     /// sqlx decodes dates and times in text format only under its own settings, so a handler must read them with `query`,
     /// not with `raw_sql`.

@@ -14,15 +14,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::handling::{is_rebuilding, record_append};
 use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::control::facts::Side;
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
-};
+use aftercommit_inbox::driver::control::facts::Side;
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
+use aftercommit_outbox::{Cancellation, Event, OutboxStore};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
@@ -96,7 +95,7 @@ impl PgOutbox {
     /// Connects with a new pool of ten connections and default options.
     ///
     /// # Errors
-    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::postgres_server)), [`Fault::Unavailable`]
+    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::url::postgres_server)), [`Fault::Unavailable`]
     /// if the server is unreachable. Neither error contains the URL.
     ///
     /// # Cancel safety
@@ -186,7 +185,7 @@ fn first<T>(
     response.map_err(|source| fault::error(Fault::Unavailable, call, source))
 }
 
-impl aftercommit_inbox::store::IntoInbox for PgOutbox {
+impl aftercommit_inbox::driver::store::IntoInbox for PgOutbox {
     type Inbox = PgInbox;
 
     fn into_inbox(self) -> PgInbox {

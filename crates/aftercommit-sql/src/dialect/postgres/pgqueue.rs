@@ -29,4 +29,4 @@ pub use broker::{PgQueue, connect};
 pub use config::Config;
 pub use schema::migration_sql;
 
-const PRODUCT: &str = aftercommit_core::handover::BROKER;
+const PRODUCT: &str = aftercommit_core::driver::handover::BROKER;

@@ -11,7 +11,7 @@
 //! - If the counts differ, the *full* proof claims the ids again, which must insert nothing. They also differ when a handler
 //!   wrote other inbox rows, and when the server does not count (`track_counts = off`, a partitioned table).
 
-use aftercommit_inbox::Fault;
+use aftercommit_core::Fault;
 use futures_util::TryStreamExt as _;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row, SqlSafeStr};

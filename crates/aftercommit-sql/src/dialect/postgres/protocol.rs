@@ -4,8 +4,8 @@
 //! handler's statements, and the [proof](super::proof) with COMMIT. A batch adds two protections, because it has other
 //! messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
 
-use aftercommit_inbox::Fault;
-use aftercommit_inbox::store::BATCH_LOCK_TIMEOUT;
+use aftercommit_core::Fault;
+use aftercommit_inbox::driver::store::BATCH_LOCK_TIMEOUT;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, SqlStr};
 

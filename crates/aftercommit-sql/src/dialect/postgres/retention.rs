@@ -3,9 +3,9 @@
 //! A prune walks the table's pages in order. That needs no index on `processed_at`, which every insert would pay for and a
 //! migration would have to build.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::{Fault, RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::driver::RetentionStore;
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;

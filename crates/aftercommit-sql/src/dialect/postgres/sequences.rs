@@ -1,7 +1,8 @@
 //! Per-aggregate sequence tracking in PostgreSQL.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::{Advance, SequenceStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::SequenceStore;
+use aftercommit_inbox::driver::Advance;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 

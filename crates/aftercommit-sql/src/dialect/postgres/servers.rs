@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use sqlx::{Connection as _, Row as _};
 
@@ -82,7 +82,7 @@ impl Servers {
             match &found {
                 Ok(_) => break,
                 Err(error) if self.has_several() => {
-                    tracing::warn!(error = %aftercommit_core::chain(error), "skipping a host")
+                    tracing::warn!(error = %aftercommit_core::driver::chain(error), "skipping a host")
                 }
                 Err(_) => {}
             }

@@ -1,6 +1,6 @@
 //! The SQL for unclaiming and the store's own transactions.
 
-use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
+use aftercommit_inbox::driver::store::CLAIM_LOCK_TIMEOUT;
 use sqlx::SqlStr;
 
 use super::options::PgInboxOptions;

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::control::facts::Side;
-use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Fault, Finding, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::admin::Role;
+use aftercommit_inbox::driver::control::facts::Side;
 use async_trait::async_trait;
 use scopeguard::ScopeGuard;
 use sqlx::AssertSqlSafe;
@@ -69,7 +69,7 @@ impl PgInbox {
     /// used, and the store looks for it again when it cannot connect.
     ///
     /// # Errors
-    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::postgres_server)), [`Fault::Unavailable`] if the server is
+    /// [`Fault::Refused`] if the URL is invalid (see [`postgres_server`](crate::url::postgres_server)), [`Fault::Unavailable`] if the server is
     /// unreachable. Neither error contains the URL.
     ///
     /// # Cancel safety
@@ -379,7 +379,7 @@ pub(super) fn closed_on_drop(
 
 impl_inbox_admin!(PgInbox, PgInbox::check_access, PgInbox::diagnose);
 
-impl aftercommit_outbox::HasOutbox for PgInbox {
+impl aftercommit_outbox::driver::HasOutbox for PgInbox {
     type Outbox = PgOutbox;
 
     fn outbox(&self) -> PgOutbox {

@@ -9,7 +9,7 @@ mod transport;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use futures_util::FutureExt as _;
 use sqlx::SqlStr;
 use sqlx::postgres::PgConnectOptions;

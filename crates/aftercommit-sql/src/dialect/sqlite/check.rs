@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use aftercommit_core::Finding;
-use aftercommit_core::sqlite::warn_if_outdated;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::driver::sqlite::warn_if_outdated;
+use aftercommit_core::{Fault, Finding, StoreError};
 use sqlx::AssertSqlSafe;
 use sqlx::sqlite::SqliteConnection;
 

@@ -1,6 +1,8 @@
 //! [`Executor`] for SQLite.
 
-use aftercommit_inbox::{InboxStore as _, Session, StoreError};
+use aftercommit_core::StoreError;
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session;
 use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 

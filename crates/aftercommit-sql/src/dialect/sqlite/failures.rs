@@ -1,6 +1,7 @@
 //! `FailureSession` for SQLite.
 
-use aftercommit_inbox::{Session as _, StoreError};
+use aftercommit_core::StoreError;
+use aftercommit_inbox::driver::Session as _;
 
 use super::session::SqliteSession;
 use crate::dialect::forwarding::impl_failure_session;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::error::DatabaseError;
 use sqlx::sqlite::SqliteError;
 

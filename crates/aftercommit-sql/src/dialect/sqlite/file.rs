@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::Mutex;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use aftercommit_inbox::StoreError;
+use aftercommit_core::StoreError;
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{AssertSqlSafe, Connection};
 

@@ -11,14 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::handling::is_rebuilding;
 use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::routes::RouteRecord;
-use aftercommit_outbox::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent, WakeHandle,
-};
+use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
+use aftercommit_outbox::{Cancellation, Event, OutboxStore};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
@@ -146,7 +145,7 @@ impl SqliteOutbox {
     }
 }
 
-impl aftercommit_inbox::store::IntoInbox for SqliteOutbox {
+impl aftercommit_inbox::driver::store::IntoInbox for SqliteOutbox {
     type Inbox = SqliteInbox;
 
     fn into_inbox(self) -> SqliteInbox {

@@ -3,9 +3,10 @@
 //! A prune walks the primary key, which is the table's physical order. It takes the write lock only for the ranges that have
 //! expired records.
 
-use aftercommit_core::ConsumerName;
-use aftercommit_inbox::retention::{ProgressReport, Prune, Recorded, SourceProgress};
-use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::RetentionStore;
+use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use async_trait::async_trait;
 
 use super::inbox::SqliteInbox;

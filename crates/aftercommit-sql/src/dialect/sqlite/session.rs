@@ -1,10 +1,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{Counters, NextClaim};
-use aftercommit_inbox::{Failures, Fault, Session, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::failures::FailureSession;
+use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::{Sqlite, SqliteConnection, SqliteTransactionManager};

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::sqlite::version_finding;
-use aftercommit_core::{BoxFuture, ConsumerName, Finding};
-use aftercommit_inbox::admin::Role;
-use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use aftercommit_core::driver::sqlite::version_finding;
+use aftercommit_core::{BoxFuture, ConsumerName, Fault, Finding, StoreError};
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::admin::Role;
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::query::Query;
@@ -266,7 +266,7 @@ impl SqliteInbox {
 
 impl_inbox_admin!(SqliteInbox, SqliteInbox::check_tables, SqliteInbox::durability_findings);
 
-impl aftercommit_outbox::HasOutbox for SqliteInbox {
+impl aftercommit_outbox::driver::HasOutbox for SqliteInbox {
     type Outbox = SqliteOutbox;
 
     fn outbox(&self) -> SqliteOutbox {

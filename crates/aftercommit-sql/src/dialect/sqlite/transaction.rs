@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use aftercommit_core::{BoxFuture, Fault, StoreError};
-use aftercommit_inbox::store::WriteLockHeld;
+use aftercommit_inbox::driver::store::WriteLockHeld;
 use sqlx::{SqlSafeStr as _, Sqlite, SqliteConnection, Transaction};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::failures::admin::{HistoryItem, Span};
-use aftercommit_inbox::failures::{KeyId, Record, Scope, State, cause};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_inbox::driver::failures::admin::{HistoryItem, Span};
+use aftercommit_inbox::driver::failures::{KeyId, Record, Scope, cause};
+use aftercommit_inbox::letters::{Letter, State};
 
 use super::{conditions, rows};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};

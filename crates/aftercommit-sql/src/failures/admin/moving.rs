@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use aftercommit_core::{Fault, MessageId, StoreError};
-use aftercommit_inbox::failures::{Record, Scope};
+use aftercommit_inbox::driver::failures::{Record, Scope};
 
 use super::changes::{lock_keys, noted};
 use super::{Admin, rows};

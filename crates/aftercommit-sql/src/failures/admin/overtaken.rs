@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::KeyId;
-use aftercommit_inbox::failures::admin::{Query, Span};
-use aftercommit_inbox::letters::Objection;
+use aftercommit_inbox::driver::failures::KeyId;
+use aftercommit_inbox::driver::failures::admin::Span;
+use aftercommit_inbox::driver::letters::Objection;
+use aftercommit_inbox::letters::Query;
 use serde_json::Value;
 
 use super::{Admin, changes, rows, stats};

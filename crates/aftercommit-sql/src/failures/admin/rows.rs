@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::dead_letter::header;
-use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Message, MessageId};
-use aftercommit_inbox::failures::State;
-use aftercommit_inbox::failures::admin::{Detail, FailureEntry};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_core::driver::Diagnostics;
+use aftercommit_core::driver::dead_letter::header;
+use aftercommit_core::{ConsumerName, FailureClass, HeaderValue, Message, MessageId};
+use aftercommit_inbox::driver::failures::admin::Detail;
+use aftercommit_inbox::letters::{FailureEntry, Letter, State};
 
 use crate::executor::{Dialect, Row, list};
 use crate::failures::envelope;

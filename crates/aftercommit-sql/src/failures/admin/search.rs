@@ -8,8 +8,9 @@
 //! of their time until the page is full.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::admin::{Cursor, Query};
-use aftercommit_inbox::failures::{State, may_contain};
+use aftercommit_inbox::driver::failures::admin::Cursor;
+use aftercommit_inbox::driver::failures::may_contain;
+use aftercommit_inbox::letters::{Query, State};
 
 use super::conditions;
 use super::database::Admin;

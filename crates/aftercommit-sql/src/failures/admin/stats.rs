@@ -1,7 +1,8 @@
 //! Counts stored messages.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::admin::{Backlog, Cause, Matches, Query, Span, Stats};
+use aftercommit_inbox::driver::failures::admin::{Backlog, Cause, Matches, Span, Stats};
+use aftercommit_inbox::letters::Query;
 
 use super::conditions;
 use super::database::Admin;

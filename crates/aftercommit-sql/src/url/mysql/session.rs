@@ -59,7 +59,7 @@ fn utf8mb4_collation(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::time_zone;
-    use crate::mysql_server;
+    use crate::url::mysql_server;
 
     #[test]
     fn each_spelling_selects_its_time_zone() {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::unknown_key;
+use aftercommit_core::driver::settings::unknown_key;
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 

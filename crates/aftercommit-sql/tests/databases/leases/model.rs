@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use aftercommit_inbox::Session;
-use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::retention::Prune;
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::retention::Prune;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Failure, Fault, MessageId};
-use aftercommit_inbox::{Deduplicator, InboxStore as _, OnceError, Session as _};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::{Deduplicator, InboxStore as _, OnceError};
 use aftercommit_sql::MySqlInboxOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 use test_support::until::{TIMEOUT, until_eq};

@@ -1,7 +1,8 @@
 //! Imitations of hosted services, by the settings and errors that their documentation or source shows.
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_core::{Fault, chain};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::Fault;
+use aftercommit_core::driver::chain;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_sql::MySqlInboxOptions;
 use sqlx::mysql::MySqlSslMode;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::driver::chain;
 use aftercommit_core::{
-    Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy, Subscription, chain,
+    Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy, Subscription,
 };
-use aftercommit_inbox::admin::{InboxFilter, State};
-use aftercommit_inbox::lease::{Acquisition, LeaseKey};
-use aftercommit_inbox::{
-    BatchHandler, Consumer, Handled, Handler, InboxAdmin as _, InboxStore as _, LeaseStore as _, Session as _,
-};
+use aftercommit_inbox::driver::admin::{InboxFilter, State};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::driver::{InboxAdmin as _, LeaseStore as _, Session as _};
+use aftercommit_inbox::{BatchHandler, Consumer, Handled, Handler, InboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlPoolOptions;

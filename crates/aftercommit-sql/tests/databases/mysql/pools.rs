@@ -1,9 +1,10 @@
 //! Pools that the application opened, with its own settings.
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Destination, Message, MessageId};
-use aftercommit_inbox::admin::InboxFilter;
-use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::admin::InboxFilter;
+use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;

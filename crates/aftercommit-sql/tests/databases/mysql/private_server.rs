@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_core::{Destination, Fault, Message, MessageId, Subscription, chain};
-use aftercommit_inbox::failures::{Record, Scope};
-use aftercommit_inbox::{InboxStore as _, Session as _};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Destination, Fault, Message, MessageId, Subscription};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;

@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Destination, Fault, Message};
-use aftercommit_outbox::{Cancellation, ClaimRequest, Event, Orders, OutboxStore as _, Token};
+use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::{Cancellation, Event, Orders, OutboxStore as _};
 use aftercommit_sql::MySqlOutbox;
 use tokio::task::JoinSet;
 

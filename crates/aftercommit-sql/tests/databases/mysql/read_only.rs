@@ -1,9 +1,10 @@
 //! A server that turns read-only, as in a switchover. The tests' user is privileged, so `read_only` alone would not stop it.
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Fault, MessageId};
-use aftercommit_inbox::admin::InboxFilter;
-use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::admin::InboxFilter;
+use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
 use test_servers::services::mysql::Flavor;
 
 use super::private_server::{FLAVORS, start};

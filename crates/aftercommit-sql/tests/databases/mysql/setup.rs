@@ -1,7 +1,8 @@
 //! Migrations, privileges and storage engines.
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Fault, Severity};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_outbox::OutboxStore as _;

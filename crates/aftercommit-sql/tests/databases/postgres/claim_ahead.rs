@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Failure, RetryPolicy, Subscription};
-use aftercommit_inbox::{InboxStore as _, Session as _};
-use aftercommit_sql::{PgInbox, PgSession};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_sql::PgInbox;
+use aftercommit_sql::driver::PgSession;
 
 use super::{billing, id, shared_sandbox, store};
 use crate::database::{Database, SqlStore as _};

@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox;
+use aftercommit_conformance::driver::store::StoreSandbox;
 use aftercommit_core::{Broker, ConsumerName, Message, MessageId, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, Session as _, handler_fn};
+use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, handler_fn};
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};

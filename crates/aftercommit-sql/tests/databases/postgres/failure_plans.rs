@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::poll::Pacer;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::failures::{Record, Scope};
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use sqlx::ConnectOptions as _;
 
 use super::{shared_sandbox, store, within};

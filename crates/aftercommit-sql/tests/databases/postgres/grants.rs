@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::{Concern, Finding};
-use aftercommit_inbox::{InboxAdmin as _, InboxStore as _};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::InboxAdmin as _;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use test_servers::services::postgres::{Node, NodeOptions};
 use test_support::logs;

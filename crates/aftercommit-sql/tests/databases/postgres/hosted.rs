@@ -1,7 +1,8 @@
 //! URLs as libpq, hosting providers and Prisma write them.
 
-use aftercommit_core::chain;
-use aftercommit_inbox::{Fault, InboxStore as _};
+use aftercommit_core::Fault;
+use aftercommit_core::driver::chain;
+use aftercommit_inbox::InboxStore as _;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
@@ -33,7 +34,7 @@ async fn provider_urls_connect_and_select_the_schema() {
     for requirement in ["channel_binding=require", "sslrootcert=system", "sslaccept=strict"] {
         assert!(PgInbox::connect(&format!("{url}?{requirement}")).await.is_err(), "{requirement}");
     }
-    aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
+    aftercommit_conformance::driver::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::Subscription;
 use aftercommit_inbox::{Consumer, Retention, Running};
 use aftercommit_outbox::Relay;

@@ -1,8 +1,10 @@
 //! Imitations of hosted services, by the settings and errors that their documentation or source shows.
 
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_core::chain;
-use aftercommit_inbox::{Fault, InboxStore as _, Session as _};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_core::Fault;
+use aftercommit_core::driver::chain;
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::Session as _;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use test_servers::services::postgres::{Node, NodeOptions, Pooler};
@@ -13,7 +15,7 @@ use crate::sandbox::postgres::claimed;
 
 const NO_FILES: &str = "fsync = off\nfull_page_writes = off";
 
-async fn check(node: &Node) -> Result<PgInbox, aftercommit_inbox::StoreError> {
+async fn check(node: &Node) -> Result<PgInbox, aftercommit_core::StoreError> {
     let store = PgInbox::connect(&node.url()).await.unwrap();
     store.check().await.map(|()| store)
 }

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Broker as _, Failure, Subscription};
 use aftercommit_inbox::Deduplicator;
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Relay, Token, Unsent, Verdict};
-use aftercommit_sql::{PgInbox, PgNotifier};
+use aftercommit_outbox::driver::{ClaimRequest, Token, Unsent, Verdict};
+use aftercommit_outbox::{Orders, OutboxStore as _, Relay};
+use aftercommit_sql::PgInbox;
+use aftercommit_sql::driver::PgNotifier;
 use sqlx::PgConnection;
 use sqlx::postgres::PgListener;
 use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown};

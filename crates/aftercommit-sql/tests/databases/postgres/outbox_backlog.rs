@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use aftercommit_outbox::{OutboxStore as _, Token};
+use aftercommit_outbox::OutboxStore as _;
+use aftercommit_outbox::driver::Token;
 use aftercommit_sql::{PgInbox, PgOutbox};
 
 use crate::database::{Database, SqlStore as _};

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
-use aftercommit_conformance::store::StoreSandbox as _;
-use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
+use aftercommit_conformance::driver::poll::Pacer;
+use aftercommit_conformance::driver::store::StoreSandbox as _;
+use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::{Orders, OutboxStore as _};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 use aftercommit_core::{Broker as _, Fault, StoreError, Subscription};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_outbox::admin::{Batch, OutboxFilter};
-use aftercommit_outbox::{
-    ClaimRequest, Orders, OutboxAdmin as _, OutboxStore as _, Relay, Token, Unsent, Verdict,
-};
+use aftercommit_outbox::driver::{ClaimRequest, Token, Unsent, Verdict};
+use aftercommit_outbox::{Orders, OutboxAdmin as _, OutboxStore as _, Relay};
 use aftercommit_sql::{PgInbox, PgOutbox};
 use futures_util::future::join_all;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};

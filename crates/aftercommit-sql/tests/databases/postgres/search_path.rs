@@ -1,6 +1,6 @@
 //! Which tables a store uses when its options name no schema.
 
-use aftercommit_conformance::store::StoreSandbox;
+use aftercommit_conformance::driver::store::StoreSandbox;
 use aftercommit_core::{Destination, Message};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Event, OutboxStore};

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use aftercommit_conformance::driver::store::{Act, StoreSandbox};
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_conformance::store::{Act, StoreSandbox};
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 use test_support::until::until_eq;
 

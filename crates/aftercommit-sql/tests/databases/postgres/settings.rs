@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreSandbox;
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_conformance::driver::store::StoreSandbox;
+use aftercommit_core::Fault;
+use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::driver::Session;
 use aftercommit_sql::PgInboxOptions;
 use futures_util::future::poll_immediate;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::poll::Pacer;
-use aftercommit_core::{FailureClass, Message, Subscription};
-use aftercommit_inbox::failures::{Attempt, FailureSession as _, Record, Scope, Transition};
-use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Failures, Fault, InboxStore as _, LeaseStore as _, Session as _, StoreError};
+use aftercommit_conformance::driver::poll::Pacer;
+use aftercommit_core::{FailureClass, Fault, Message, StoreError, Subscription};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_inbox::driver::failures::{Attempt, FailureSession as _, Record, Scope, Transition};
+use aftercommit_inbox::driver::lease::Acquisition;
+use aftercommit_inbox::driver::{Failures, LeaseStore as _, Session as _};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};

@@ -4,12 +4,16 @@ mod private_server;
 
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_core::{Destination, Message, chain};
-use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Fault, InboxStore as _, LeaseStore as _, SequenceStore as _, Session as _};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
+use aftercommit_conformance::proxy::Proxy;
+use aftercommit_core::driver::chain;
+use aftercommit_core::{Destination, Fault, Message};
+use aftercommit_inbox::driver::lease::Acquisition;
+use aftercommit_inbox::driver::{LeaseStore as _, Session as _};
+use aftercommit_inbox::{InboxStore as _, SequenceStore as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
-use aftercommit_sql::{PgInbox, PgInboxOptions, postgres_server};
+use aftercommit_sql::driver::postgres_server;
+use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::{PgConnection, PgPoolOptions};
 use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 

@@ -1,6 +1,6 @@
 //! Read-only queries.
 
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{Binding, Subscription};
 use aftercommit_queue::topology::{Inspection, dead_letter_queue};
 use sqlx::Row as _;

@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit::FailureClass::{Poison, Transient};
 use aftercommit::core::{BoxError, EventType};
-use aftercommit::inbox::{InboxStore, LeaseStore, json};
-use aftercommit::outbox::{Event, HasOutbox, OutboxAdmin, OutboxStore};
+use aftercommit::inbox::driver::LeaseStore;
+use aftercommit::inbox::{InboxStore, json};
+use aftercommit::outbox::driver::HasOutbox;
+use aftercommit::outbox::{Event, OutboxAdmin, OutboxStore};
 use aftercommit::testing::Outcome::{Applied, DeadLetter, Duplicate, Early, Rejected, Retry, Waiting};
 use aftercommit::testing::TestService;
 use aftercommit::{

@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{
+    Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side,
+};
 use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::products;

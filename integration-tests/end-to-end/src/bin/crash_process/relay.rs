@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_end_to_end::{crash_process, products};
 use aftercommit_sql::PgOutbox;

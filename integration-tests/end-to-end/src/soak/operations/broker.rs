@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Trigger};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern, Trigger};
 use aftercommit_core::{Destination, FailureStorage, Message, Outgoing, Publisher, Subscription};
 use serde_json::json;
 

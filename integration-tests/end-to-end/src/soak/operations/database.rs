@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::control::ConsumerControl;
+use aftercommit_inbox::driver::control::ConsumerControl;
 use aftercommit_sql::MySqlInbox;
 use sqlx::mysql::{MySqlPool, MySqlPoolOptions};
 use sqlx::postgres::{PgPool, PgPoolOptions};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::faults::{FaultyBroker, Script};
-use aftercommit_conformance::inbox::InboxFixture as _;
+use aftercommit_conformance::driver::faults::{FaultyBroker, Script};
+use aftercommit_conformance::driver::inbox::InboxFixture as _;
 use aftercommit_core::{
     BoxError, Broker as _, Destination, FailureStorage, Message, Outgoing, RetryPolicy, Subscription,
 };

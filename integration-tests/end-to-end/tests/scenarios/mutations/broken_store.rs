@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
-use aftercommit_conformance::store::{BrokenStore, Defect};
+use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::driver::store::{BrokenStore, Defect};
 use aftercommit_core::{BoxError, Failure};
 use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_sql::SqliteInbox;

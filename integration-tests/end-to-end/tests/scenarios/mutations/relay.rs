@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::outbox::{Broken as BrokenOutbox, BrokenFixture};
-use aftercommit_memory::Broken;
+use aftercommit_conformance::driver::outbox::{Broken as BrokenOutbox, BrokenFixture};
+use aftercommit_memory::driver::Broken;
 use test_support::suites::{self, AnyOutboxFixture};
 
 use super::{failing_of, fixture};

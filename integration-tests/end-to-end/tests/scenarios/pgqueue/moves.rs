@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::ServiceError;
-use aftercommit_core::{ConsumerName, Destination, Message, Outgoing, Subscription, chain};
+use aftercommit_core::driver::chain;
+use aftercommit_core::{ConsumerName, Destination, Message, Outgoing, Subscription};
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::deployment::BrokerMove;
-use aftercommit_inbox::failures::StoredFailures;
-use aftercommit_inbox::failures::admin::Query;
-use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, ConsumerError, InboxStore as _, handler_fn, sequenced, typed_fn};
 use aftercommit_outbox::{Relay, RelayError};
 use sqlx::PgConnection;

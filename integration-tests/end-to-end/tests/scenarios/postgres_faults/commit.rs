@@ -3,7 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy, Trigger};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern, Trigger};
+use aftercommit_conformance::proxy::Proxy;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::Running;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use aftercommit_core::{HeaderValue, Message, dead_letter};
+use aftercommit_core::driver::dead_letter;
+use aftercommit_core::{HeaderValue, Message};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Handled, handler_fn};

@@ -1,9 +1,10 @@
 //! Non-durable database settings are rejected with an error that names them.
 
+use aftercommit_core::Fault;
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::until::TIMEOUT;
-use aftercommit_inbox::{ConsumerError, Fault};
+use aftercommit_inbox::ConsumerError;
 
 use super::fixture::{Fixture, ids, inserting_handler};
 

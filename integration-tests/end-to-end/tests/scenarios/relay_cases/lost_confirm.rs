@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use aftercommit_conformance::proxy::{Direction, Pattern};
+use aftercommit_conformance::driver::proxy::{Direction, Pattern};
 use aftercommit_end_to_end::products::proxied_rabbitmq;
 use aftercommit_end_to_end::queue::Queue;
 

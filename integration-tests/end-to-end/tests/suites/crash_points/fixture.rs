@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox};
-use aftercommit_conformance::faults::{FaultyBroker, Script};
-use aftercommit_conformance::inbox::InboxFixture;
+use aftercommit_conformance::driver::faults::{FaultyBroker, Script};
+use aftercommit_conformance::driver::inbox::InboxFixture;
 use aftercommit_core::{BoxError, Broker, FailureStorage, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_end_to_end::crash_harness::{BAD, CONSUMER, Harness, POISON, Queues, RunEnd, SENT};
 use aftercommit_end_to_end::test_consumer::id;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::faults::{Script, Seam};
+use aftercommit_conformance::driver::faults::{Script, Seam};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{FailureStorage, RetryPolicy};
 use futures_util::future::BoxFuture;

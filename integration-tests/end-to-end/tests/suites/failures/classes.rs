@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_conformance::faults::{FaultyBroker, Script, Seam, Side};
+use aftercommit_conformance::driver::faults::{FaultyBroker, Script, Seam, Side};
 use aftercommit_core::{BoxError, Delay, Failure, HeaderValue, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::metrics::Metrics;

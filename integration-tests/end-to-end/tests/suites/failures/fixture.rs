@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
+use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Message, Publisher, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::products::{self, Product};

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header};
+use aftercommit_core::driver::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header};
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters, Letter, Replayed};
+use aftercommit_inbox::driver::letters::Replayed;
+use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters, Letter};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
 use serde_json::{Value, json};

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use aftercommit_core::driver::chain;
 use aftercommit_core::{
     BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, Source,
-    Subscription, chain,
+    Subscription,
 };
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Killable, TestHandler, Tune};

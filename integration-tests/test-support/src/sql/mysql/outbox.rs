@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
-use aftercommit_conformance::store::StoreSandbox as _;
+use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::{MySqlOutbox, MySqlOutboxOptions};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::PgOutbox;
@@ -90,7 +90,7 @@ impl OutboxSandbox<PgOutbox> for OutboxTables {
     }
 
     async fn tear_down(&self) -> Result<(), BoxError> {
-        use aftercommit_conformance::store::StoreSandbox as _;
+        use aftercommit_conformance::driver::store::StoreSandbox as _;
         self.sandbox.tear_down().await
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::SqliteOutbox;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 
 use super::captured::Raw;
 

@@ -1,7 +1,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 
-use aftercommit_core::budget::{Budget, Stored};
+use aftercommit_core::driver::budget::{Budget, Stored};
 use bytes::Bytes;
 use parking_lot::Mutex;
 

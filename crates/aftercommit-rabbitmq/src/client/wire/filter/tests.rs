@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use aftercommit_core::budget::Budget;
+use aftercommit_core::driver::budget::Budget;
 use proptest::prelude::*;
 
 use super::*;

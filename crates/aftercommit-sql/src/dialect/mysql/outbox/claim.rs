@@ -7,7 +7,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::{ClaimRequest, Order, Token};
+use aftercommit_outbox::Order;
+use aftercommit_outbox::driver::{ClaimRequest, Token};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlRow;
 use time::OffsetDateTime;

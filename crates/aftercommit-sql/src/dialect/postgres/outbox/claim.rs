@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::{ClaimRequest, Token};
+use aftercommit_outbox::driver::{ClaimRequest, Token};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 

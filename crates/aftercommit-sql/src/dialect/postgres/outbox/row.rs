@@ -1,7 +1,7 @@
 //! Decodes the rows that outbox statements return.
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::Claimed;
+use aftercommit_outbox::driver::Claimed;
 use bytes::Bytes;
 use sqlx::postgres::PgRow;
 use sqlx::{Column, Row};

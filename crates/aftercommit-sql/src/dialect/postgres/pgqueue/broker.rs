@@ -3,9 +3,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::handover::Handover;
+use aftercommit_core::driver::Progress;
+use aftercommit_core::driver::handover::Handover;
 use aftercommit_core::{
-    BoxFuture, Broker, BrokerError, BrokerIdentity, Finding, History, Progress, Publisher, Severity, Source,
+    BoxFuture, Broker, BrokerError, BrokerIdentity, Finding, History, Publisher, Severity, Source,
     SourceState, StoreError, Subscription,
 };
 use aftercommit_queue::topology::{findings, missing};

@@ -1,6 +1,6 @@
 //! The broker's URL.
 
-use aftercommit_core::settings::{at_most, decoded, query_pairs};
+use aftercommit_core::driver::settings::{at_most, decoded, query_pairs};
 use aftercommit_core::{ConfigError, Secret};
 use aftercommit_queue::Settings;
 

@@ -42,7 +42,11 @@ pub(super) fn of_broker(address: String, error: StoreError) -> BrokerError {
     let reason = error.to_string();
     let is_denied = code(&error).is_some_and(|code| code == INSUFFICIENT_PRIVILEGE || code.starts_with("28"));
     if is_denied {
-        return BrokerError::Denied { product: PRODUCT, address, reason: aftercommit_core::chain(&error) };
+        return BrokerError::Denied {
+            product: PRODUCT,
+            address,
+            reason: aftercommit_core::driver::chain(&error),
+        };
     }
     if error.is_retryable() || error.fault() == Fault::Full {
         return BrokerError::Unreachable { product: PRODUCT, address, reason, source: Some(error.into()) };

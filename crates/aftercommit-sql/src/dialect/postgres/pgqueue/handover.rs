@@ -1,7 +1,8 @@
 //! Records the broker's publishers, and closes it once they and its consumers are ready for another broker.
 
-use aftercommit_core::facts::process_name;
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::facts::process_name;
+use aftercommit_core::driver::{chain, inert};
 use uuid::Uuid;
 
 use super::super::prepared::Literal;
@@ -50,7 +51,7 @@ impl Registration {
     }
 }
 
-/// See [`Handover::close`](aftercommit_core::handover::Handover::close).
+/// See [`Handover::close`](aftercommit_core::driver::handover::Handover::close).
 pub(super) async fn close(client: &Client, queues: &[&str]) -> Result<Option<String>, StoreError> {
     let sql = format!(
         "{}; UPDATE aftercommit_queue_queues SET ready_to_move_at = now() \

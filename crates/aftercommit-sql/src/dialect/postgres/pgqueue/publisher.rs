@@ -4,8 +4,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::facts::HEARTBEAT_INTERVAL;
-use aftercommit_core::{BoxError, Destination, Fault, Message, Origin, StoreError, chain, inert, message};
+use aftercommit_core::driver::facts::HEARTBEAT_INTERVAL;
+use aftercommit_core::driver::{chain, inert, message};
+use aftercommit_core::{BoxError, Destination, Fault, Message, Origin, StoreError};
 use aftercommit_queue::{Envelope, MessageWriter, Routed};
 use async_trait::async_trait;
 use bytes::Bytes;

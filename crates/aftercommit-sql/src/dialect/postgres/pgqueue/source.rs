@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxError, Message, StoreError, message};
+use aftercommit_core::driver::message;
+use aftercommit_core::{BoxError, Message, StoreError};
 use aftercommit_queue::{Claim, Claimed, Lease, Poll, QueueStorage};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Declares and inspects queues and their routes.
 
-use aftercommit_core::progress::Position;
+use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{Binding, StoreError, Subscription};
 use aftercommit_queue::topology::Inspection;
 

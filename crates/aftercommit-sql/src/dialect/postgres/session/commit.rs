@@ -1,8 +1,7 @@
 //! Proving and committing a session's transaction. [`proof`] explains the statements.
 
-use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::store::NextClaim;
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::store::NextClaim;
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{AssertSqlSafe, Row as _, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
@@ -93,7 +92,7 @@ impl PgSession {
         Ok(true)
     }
 
-    /// Unlike [`rollback`](aftercommit_inbox::Session::rollback), it has no handler's work to inspect.
+    /// Unlike [`rollback`](aftercommit_inbox::driver::Session::rollback), it has no handler's work to inspect.
     pub(super) async fn roll_back_claim_ahead(
         &mut self,
         classify: fn(&sqlx::Error) -> Fault,

@@ -1,6 +1,6 @@
 //! `FailureSession` for PostgreSQL.
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::{AssertSqlSafe, Row as _};
 
 use super::PgSession;

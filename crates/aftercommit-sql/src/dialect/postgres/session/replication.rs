@@ -4,7 +4,7 @@
 //! wait, the record becomes visible although a failover would lose it. The committer sees at most a warning, and a later claim sees an
 //! ordinary duplicate. WAL is replicated in order, so in both cases one more commit proves that the standbys have the record.
 
-use aftercommit_inbox::{Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use sqlx::AssertSqlSafe;
 
 use super::PgSession;

@@ -1,7 +1,7 @@
 //! A handler may switch to a role without access to the inbox. The store returns to its own role for its statements, and then to
 //! the handler's, under which deferred triggers run.
 
-use aftercommit_inbox::StoreError;
+use aftercommit_core::StoreError;
 use sqlx::{AssertSqlSafe, Row as _};
 
 use super::PgSession;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use aftercommit_core::settings::decoded;
+use aftercommit_core::driver::settings::decoded;
 use bytes::BytesMut;
 use postgres_protocol::message::frontend;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::{ClaimRequest, Claimed, OutboxStore as _, Token, Unsent};
+use aftercommit_outbox::OutboxStore as _;
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::sqlite::SqliteRow;

@@ -1,8 +1,9 @@
 //! Settings in the server's files, and each way to reach and log in to a server.
 
-use aftercommit_core::chain;
+use aftercommit_core::driver::chain;
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_sql::{PgInbox, postgres_server};
+use aftercommit_sql::PgInbox;
+use aftercommit_sql::driver::postgres_server;
 use sqlx::postgres::{PgPoolOptions, PgSslMode};
 use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
 

@@ -1,4 +1,4 @@
-//! The REST client, for aftercommit's own lab. It is not part of the stable API.
+//! The REST client, for aftercommit's own lab. **This module is exempt from semver.**
 
 use std::path::PathBuf;
 

@@ -1,0 +1,20 @@
+//! The reports and operations as the program and the console use them.
+//!
+//! **This module is exempt from semver:** any release may change it.
+
+pub use crate::consumers::ConsumerReport;
+pub use crate::events::{EventAction, EventSelection};
+pub use crate::rebuild::{RebuildError, RebuildProgress};
+pub use crate::recording::Recording;
+pub use crate::sources::UnreadSource;
+pub use crate::trace::Trace;
+
+/// The database's startup checks and its status as findings, without a start.
+pub mod doctor {
+    pub use crate::doctor::{Level, OTHER_ROLE_FIX, Uses};
+}
+
+/// Numbers, ages and commands as the findings and the console write them.
+pub mod text {
+    pub use crate::text::{Age, Number, command};
+}

@@ -1,0 +1,107 @@
+//! The interface between the inbox and its stores, and what else aftercommit's own crates use of it.
+//!
+//! **This module is exempt from semver:** any release may change it.
+//!
+//! A store implements [`InboxStore`](crate::InboxStore) and the traits here. The crate `aftercommit-conformance` tests it.
+
+pub use crate::admin::InboxAdmin;
+pub use crate::handler::sequence::Advance;
+pub use crate::handler::typed::{Typed, TypedWith};
+pub use crate::handler::{BatchFn, HandlerFn};
+pub use crate::lease::store::LeaseStore;
+pub use crate::retention::store::RetentionStore;
+pub use crate::store::{Failures, Session};
+
+/// Read-only inspection of the inbox, for operators.
+pub mod admin {
+    pub use crate::admin::{InboxEntry, InboxFilter, Role, State, Summary};
+}
+
+/// The audit log of operators' changes; see `ConsumerControl::begin_change`.
+pub mod audit {
+    pub use crate::audit::{AuditEntry, AuditFilter, Change, DiscardLog, Discarded, Progress, Status};
+}
+
+/// Pauses and resumes consumers, and lists their instances.
+pub mod control {
+    pub use crate::control::store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+
+    /// The facts from which the admin crate decides what needs attention.
+    pub mod facts {
+        pub use crate::control::facts::{
+            Backlogs, EventBacklog, KnownRelay, KnownSource, Read, RecordedLoss, Reports, Side,
+            StoredBacklog, Unreadable,
+        };
+    }
+}
+
+/// The record of what is deployed, with which each start compares itself.
+pub mod deployment {
+    pub use crate::deployment::announce::{Queues, announce};
+    pub use crate::deployment::declare::declare;
+    pub use crate::deployment::record::{Deployment, Stage};
+}
+
+/// Retries and dead letters in the database.
+pub mod failures {
+    pub use crate::failures::{
+        Attempt, BLOCKED_AFTER, Blockage, Blocker, DueRow, FailureAdmin, FailureSession, FailureStore, Gap,
+        KeyId, LeaseRequest, Leased, LeasedKey, Limits, MissingRoute, Pending, PendingReplay, Record, Scope,
+        Stamp, Totals, Transition, Trigger, Unfinished, cause, may_contain,
+    };
+
+    /// Inspects, replays, discards, exports and imports stored messages.
+    pub mod admin {
+        pub use crate::failures::admin::{
+            Backlog, Cause, Cursor, Detail, HistoryItem, Imported, Matches, Page, Span, Stats, StatsBuilder,
+            retry_conflicts,
+        };
+    }
+}
+
+/// Handlers that are plain `async fn`s, with optional shared state.
+pub mod function {
+    pub use crate::function::batch::{RawBatch, TypedBatch};
+    pub use crate::function::event::EventFn;
+    pub use crate::function::lease_event::{CommitFn, LeaseEventFn};
+    pub use crate::function::result::Converted;
+    pub use crate::function::signature::{NoState, Signature, State};
+    pub use crate::function::single::{Decoded, Raw};
+}
+
+/// Lease mode, for handlers whose effect is outside the database.
+pub mod lease {
+    pub use crate::lease::handler::{CommitWith, Leased};
+    pub use crate::lease::router::RouteOutput;
+    pub use crate::lease::store::{Acquisition, LeaseKey, NotHeld};
+    pub use crate::lease::verifying::{NoResponse, RECORD_WAIT};
+}
+
+/// Inspects, replays and discards a consumer's dead letters.
+pub mod letters {
+    pub use crate::letters::browsing::{Browsing, Seen};
+    pub use crate::letters::objection::Objection;
+    pub use crate::letters::reader::End;
+    pub use crate::letters::summary::{Incomplete, Summary};
+    pub use crate::letters::taking::{Replayed, Taken, Taking};
+}
+
+/// Deletes old inbox records.
+pub mod retention {
+    pub use crate::retention::progress::{ProgressReport, Recorded, SourceProgress};
+    pub use crate::retention::prune::Pruned;
+    pub use crate::retention::store::Prune;
+}
+
+/// The database interface of the inbox.
+pub mod store {
+    pub use crate::store::{
+        BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, ClaimHeld, Counters, IntoInbox, NextClaim, PartlyApplied,
+        SharedState, WriteLockHeld,
+    };
+}
+
+/// The consumer's part of `aftercommit::testing`.
+pub mod test_mode {
+    pub use crate::test_mode::{Outcome, enable, has_due_rows};
+}

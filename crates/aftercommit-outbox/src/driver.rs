@@ -1,0 +1,16 @@
+//! The interface between the relay and its stores, and what else aftercommit's own crates use of it.
+//!
+//! **This module is exempt from semver:** any release may change it.
+//!
+//! A store implements [`OutboxStore`](crate::OutboxStore) and [`OutboxAdmin`](crate::OutboxAdmin) with these types. The crate
+//! `aftercommit-conformance` tests it.
+
+pub use crate::relay::running::WakeHandle;
+pub use crate::store::{
+    Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, Place, Token, Unsent, Verdict,
+};
+
+/// The record with which relays republish the events that a required consumer may have missed.
+pub mod routes {
+    pub use crate::routes::RouteRecord;
+}
