@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{AnyResult as _, Consumer, Handled, Service, Subscription, typed_batch_fn};
+use aftercommit::{Consumer, Handled, Service, Subscription, typed_batch_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -60,6 +60,6 @@ async fn main() -> anyhow::Result<()> {
 
     // A batch handler does not select by event type, so this topic must have only `order.placed` events.
     let orders = Subscription::topic("batch-service", "orders")?;
-    let consumer = |store| Consumer::batch(store, typed_batch_fn(reserve.any_result())).max_batch(100);
+    let consumer = |store| Consumer::batch(store, typed_batch_fn(reserve)).max_batch(100);
     Ok(Service::new(store, args.broker).consumer_with(orders, consumer).run().await?)
 }

@@ -128,7 +128,7 @@ impl<S: InboxStore> Consumer<S> {
     /// # ) -> Result<(), aftercommit_inbox::ConsumerError> {
     /// # #[derive(serde::Deserialize)] struct OrderPlaced { phone: String }
     /// # impl aftercommit_core::EventType for OrderPlaced { const TOPIC: &str = "orders"; const TYPE: &str = "order.placed"; }
-    /// use aftercommit_inbox::{Consumer, Lease, LeaseRouter, shutdown_signal};
+    /// use aftercommit_inbox::{Consumer, LeaseRouter, shutdown_signal};
     ///
     /// async fn notify(order: &OrderPlaced, lease: Lease) -> anyhow::Result<()> {
     ///     Ok(send_sms(&order.phone, lease.idempotency_key()).await?)
@@ -164,9 +164,10 @@ impl<S: InboxStore> Consumer<S> {
     /// ```no_run
     /// # async fn call_billing(consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
     /// # fn example(store: impl aftercommit_inbox::driver::LeaseStore) {
-    /// use aftercommit_inbox::{Consumer, Handled, Lease, lease_fn};
+    /// use aftercommit_inbox::{Consumer, Handled};
+    /// use test_support::lease::on_lease;
     ///
-    /// let handler = lease_fn(|_, lease: Lease| async move {
+    /// let handler = on_lease(|lease| async move {
     ///     call_billing(lease.consumer().as_str(), lease.idempotency_key()).await?;
     ///     Ok(Handled::Applied)
     /// });

@@ -64,14 +64,13 @@ pub mod function {
     pub use crate::function::batch::{RawBatch, TypedBatch};
     pub use crate::function::event::EventFn;
     pub use crate::function::lease_event::{CommitFn, LeaseEventFn};
-    pub use crate::function::result::Converted;
     pub use crate::function::signature::{NoState, Signature, State};
     pub use crate::function::single::{Decoded, Raw};
 }
 
 /// Lease mode, for handlers whose effect is outside the database.
 pub mod lease {
-    pub use crate::lease::handler::{CommitWith, Leased};
+    pub use crate::lease::handler::Leased;
     pub use crate::lease::router::RouteOutput;
     pub use crate::lease::store::{Acquisition, LeaseKey, NotHeld};
     pub use crate::lease::verifying::{NoResponse, RECORD_WAIT};

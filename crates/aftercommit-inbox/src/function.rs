@@ -2,19 +2,17 @@
 //!
 //! | Constructor | Function |
 //! |---|---|
-//! | [`typed_fn`], [`typed_with_fn`] | `async fn(&mut Connection, &T[, &Message][, &State]) -> Result<Handled, Failure>` |
-//! | [`raw_fn`] | `async fn(&mut Connection, &Message[, &State]) -> Result<Handled, Failure>` |
-//! | [`typed_batch_fn`] | `async fn(&mut Connection, &[&T][, &[&Message]][, &State]) -> Result<Vec<Handled>, Failure>` |
-//! | [`raw_batch_fn`] | `async fn(&mut Connection, &[&Message][, &State]) -> Result<Vec<Handled>, Failure>` |
-//! | [`leased_with_state`] | `async fn(T, Lease, &State) -> Result<Output, Failure>` |
-//! | [`Leased::commit_with_fn`](crate::lease::Leased::commit_with_fn) | `async fn(&mut Connection, &Output[, &Message][, &State]) -> Result<Handled, Failure>` |
+//! | [`typed_fn`], [`typed_with_fn`] | `async fn(&mut Connection, &T[, &Message][, &State])` |
+//! | [`raw_fn`] | `async fn(&mut Connection, &Message[, &State])` |
+//! | [`typed_batch_fn`] | `async fn(&mut Connection, &[&T][, &[&Message]][, &State])` |
+//! | [`raw_batch_fn`] | `async fn(&mut Connection, &[&Message][, &State])` |
 //!
-//! A function takes `&State` last if, and only if, its handler has [state](FnHandler::with_state). With [`AnyResult`], it may
-//! return `anyhow::Result<()>` or your own error.
+//! A function takes `&State` last if, and only if, its handler has [state](FnHandler::with_state). As for
+//! [`Router::event`](crate::Router::event), it returns `()` or [`Handled`](crate::Handled), and any error that converts into a
+//! [`Failure`](aftercommit_core::Failure). A batch function returns one `Handled` for each message, or `()` if all were applied.
 //!
 //! ```
-//! # use aftercommit_core::Failure;
-//! # use aftercommit_inbox::{Consumer, Handled, InboxStore, typed_fn};
+//! # use aftercommit_inbox::{Consumer, InboxStore, typed_fn};
 //! # struct PgConnection;
 //! # async fn insert_invoice(db: &mut PgConnection, cents: i64) -> std::io::Result<()> { Ok(()) }
 //! #[derive(serde::Deserialize)]
@@ -26,9 +24,9 @@
 //!     shipping: i64,
 //! }
 //!
-//! async fn bill(db: &mut PgConnection, order: &Order, prices: &Prices) -> Result<Handled, Failure> {
+//! async fn bill(db: &mut PgConnection, order: &Order, prices: &Prices) -> anyhow::Result<()> {
 //!     insert_invoice(db, order.cents + prices.shipping).await?;
-//!     Ok(Handled::Applied)
+//!     Ok(())
 //! }
 //!
 //! # fn example(inbox: impl InboxStore<Connection = PgConnection>) {
@@ -38,7 +36,6 @@
 
 pub(crate) mod batch;
 pub(crate) mod event;
-mod lease;
 pub(crate) mod lease_event;
 mod parameter;
 pub(crate) mod result;
@@ -49,10 +46,8 @@ use std::marker::PhantomData;
 
 pub use self::batch::{raw_batch_fn, typed_batch_fn};
 pub(crate) use self::event::EventFn;
-pub use self::lease::leased_with_state;
 pub(crate) use self::lease_event::{Call, Commit, CommitFn, LeaseEventFn};
 pub use self::result::AnyResult;
-pub(crate) use self::result::Converted;
 pub(crate) use self::signature::{NoState, Signature, State};
 pub use self::single::{raw_fn, typed_fn, typed_with_fn};
 

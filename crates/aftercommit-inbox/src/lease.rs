@@ -25,8 +25,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use completion::Leasing;
-pub(crate) use handler::Leased;
-pub use handler::{LeaseHandler, lease_fn, leased};
+pub use handler::{LeaseHandler, leased};
 pub use router::LeaseRouter;
 pub(crate) use store::{Acquisition, LeaseKey, LeaseStore, NotHeld, new_token};
 pub use verifying::Throttled;

@@ -62,16 +62,14 @@ pub use consumer::handle::Running;
 pub use consumer::shutdown::shutdown_signal;
 pub use deduplicator::{Deduplicator, DeduplicatorBuilder, OnceError};
 pub use error::ConsumerError;
-pub use function::{
-    AnyResult, leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
-};
+pub use function::{AnyResult, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn};
 pub use handler::decode::{cloud_event_data, json};
 pub use handler::router::Router;
 pub use handler::sequence::{SequenceStore, Sequenced, sequenced};
 pub use handler::typed::{typed, typed_with};
 pub use handler::{BatchHandler, Handled, Handler, batch_fn, handler_fn};
 pub use health::{Health, HealthIssue};
-pub use lease::{Lease, LeaseHandler, LeaseRouter, lease_fn, leased};
+pub use lease::{Lease, LeaseHandler, LeaseRouter, leased};
 pub use letters::DeadLetters;
 pub use metrics::name as metric;
 pub use metrics::outcome::{Counts, Outcome};

@@ -75,7 +75,7 @@
 //! | A batch of undecoded messages | [`raw_batch_fn`] | [`batch_fn`] |
 //!
 //! A handler that calls another system runs under a lease instead of in a transaction. Create it with [`LeaseRouter::event`].
-//! [`leased`], [`leased_with_state`] and [`lease_fn`] are called for every event type.
+//! [`leased`] is called for every event type.
 //!
 //! [`sequenced`] wraps a transactional handler so that it applies each aggregate's events in sequence.
 //!
@@ -198,8 +198,8 @@ pub use aftercommit_core::{
 pub use aftercommit_inbox::{
     AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health,
     Lease, LeaseHandler, LeaseRouter, OnceError, Outcome, Retention, Router, Running, SequenceStore,
-    batch_fn, handler_fn, lease_fn, leased, leased_with_state, raw_batch_fn, raw_fn, sequenced,
-    shutdown_signal, typed, typed_batch_fn, typed_fn, typed_with, typed_with_fn,
+    batch_fn, handler_fn, leased, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed, typed_batch_fn,
+    typed_fn, typed_with, typed_with_fn,
 };
 pub use aftercommit_outbox::Event;
 pub use connect::{ConnectError, connect};

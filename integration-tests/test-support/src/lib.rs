@@ -8,6 +8,7 @@
 pub mod broker;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+pub mod lease;
 pub mod logs;
 pub mod losses;
 #[cfg(feature = "memory")]

@@ -6,7 +6,7 @@ use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 
 use super::parameter::{EventParameter, Takes};
-use super::{Converted, FnHandler, NoState, Signature, State};
+use super::{FnHandler, NoState, Signature, State};
 use crate::handler::decode::{decode_with, json};
 use crate::handler::routes::Target;
 use crate::handler::{Handled, Handler};
@@ -29,8 +29,8 @@ pub trait EventFn<S: InboxStore, E, X, Args> {
 pub(super) struct Routed<E, P, By>(PhantomData<fn() -> (E, P, By)>);
 
 impl<E, P, By> Routed<E, P, By> {
-    pub(super) const fn handler<F, Args>(function: F) -> FnHandler<Self, Converted<F>, Args> {
-        FnHandler::new(Self(PhantomData), Converted(function))
+    pub(super) const fn handler<F, Args>(function: F) -> FnHandler<Self, F, Args> {
+        FnHandler::new(Self(PhantomData), function)
     }
 }
 
@@ -41,8 +41,7 @@ where
     F: Takes<&'static mut S::Connection, P, Rest> + Send + Sync + 'static,
     P: EventParameter<E, By>,
     E: serde::de::DeserializeOwned + Send + Sync + 'static,
-    Converted<F>:
-        for<'a> Signature<'a, &'a mut S::Connection, P::Value<'a>, &'a Message, NoState, Handled, Args>,
+    F: for<'a> Signature<'a, &'a mut S::Connection, P::Value<'a>, &'a Message, NoState, Handled, Args>,
     Args: 'static,
     By: 'static,
 {
@@ -58,8 +57,7 @@ where
     F: Takes<&'static mut S::Connection, P, Rest> + Send + Sync + 'static,
     P: EventParameter<E, By>,
     E: serde::de::DeserializeOwned + Send + Sync + 'static,
-    Converted<F>:
-        for<'a> Signature<'a, &'a mut S::Connection, P::Value<'a>, &'a Message, State<X>, Handled, Args>,
+    F: for<'a> Signature<'a, &'a mut S::Connection, P::Value<'a>, &'a Message, State<X>, Handled, Args>,
     X: Clone + Send + Sync + 'static,
     Args: 'static,
     By: 'static,

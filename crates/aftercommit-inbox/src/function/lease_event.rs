@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::event::Routed;
 use super::parameter::{EventParameter, Takes};
-use super::{Converted, FnHandler, NoState, Signature, State};
+use super::{FnHandler, NoState, Signature, State};
 use crate::handler::Handled;
 use crate::handler::decode::{decode_with, json};
 use crate::handler::routes::Target;
@@ -66,7 +66,7 @@ where
     F: Takes<P, Lease, Rest> + Send + Sync + 'static,
     P: EventParameter<E, By>,
     E: DeserializeOwned + Send + Sync + 'static,
-    Converted<F>: for<'a> Signature<'a, P::Value<'a>, Lease, (), NoState, O, Args>,
+    F: for<'a> Signature<'a, P::Value<'a>, Lease, (), NoState, O, Args>,
     Args: 'static,
     By: 'static,
 {
@@ -81,7 +81,7 @@ where
     F: Takes<P, Lease, Rest> + Send + Sync + 'static,
     P: EventParameter<E, By>,
     E: DeserializeOwned + Send + Sync + 'static,
-    Converted<F>: for<'a> Signature<'a, P::Value<'a>, Lease, (), State<X>, O, Args>,
+    F: for<'a> Signature<'a, P::Value<'a>, Lease, (), State<X>, O, Args>,
     X: Clone + Send + Sync + 'static,
     Args: 'static,
     By: 'static,
@@ -117,24 +117,22 @@ struct Committing;
 #[diagnostic::do_not_recommend]
 impl<S: InboxStore, O: Sync + 'static, X, F, Args: 'static> CommitFn<S, O, X, (NoState, Args)> for F
 where
-    Converted<F>: for<'a> Signature<'a, &'a mut S::Connection, &'a O, &'a Message, NoState, Handled, Args>,
-    F: 'static,
+    F: for<'a> Signature<'a, &'a mut S::Connection, &'a O, &'a Message, NoState, Handled, Args>,
 {
     fn into_target(self) -> Target<Box<dyn Commit<S, O>>, X> {
-        Target::Ready(Box::new(FnHandler::<_, _, Args>::new(Committing, Converted(self))))
+        Target::Ready(Box::new(FnHandler::<_, _, Args>::new(Committing, self)))
     }
 }
 
 #[diagnostic::do_not_recommend]
 impl<S: InboxStore, O: Sync + 'static, X, F, Args: 'static> CommitFn<S, O, X, (State<X>, Args)> for F
 where
-    Converted<F>: for<'a> Signature<'a, &'a mut S::Connection, &'a O, &'a Message, State<X>, Handled, Args>,
-    F: Send + Sync + 'static,
+    F: for<'a> Signature<'a, &'a mut S::Connection, &'a O, &'a Message, State<X>, Handled, Args>,
     X: Clone + Send + Sync + 'static,
 {
     fn into_target(self) -> Target<Box<dyn Commit<S, O>>, X> {
         Target::NeedsState(Box::new(|state| {
-            Box::new(FnHandler::<_, _, Args>::new(Committing, Converted(self)).with_state(state.clone()))
+            Box::new(FnHandler::<_, _, Args>::new(Committing, self).with_state(state.clone()))
         }))
     }
 }

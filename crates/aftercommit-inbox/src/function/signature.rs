@@ -4,6 +4,9 @@ use std::borrow::Borrow;
 use std::marker::PhantomData;
 
 use aftercommit_core::Failure;
+use futures_util::future::{FutureExt as _, Map};
+
+use super::result::{Success, convert};
 
 /// The state of a handler that has none.
 #[derive(Clone, Copy, Debug)]
@@ -20,20 +23,20 @@ impl<X> std::fmt::Debug for State<X> {
     }
 }
 
-/// Implemented by every async function that takes `A` and `B`, then optionally `C`, then the state if there is one.
+/// Implemented by every async function that takes `A` and `B`, then optionally `C`, then the state if there is one,
+/// and whose result converts to `Result<Output, Failure>`.
 ///
 /// `AsyncFn` cannot replace it, because stable Rust cannot require that trait's future to be `Send`. `Args` only keeps the
 /// implementations apart.
 #[diagnostic::on_unimplemented(
     message = "this function does not have the signature of an aftercommit handler",
-    label = "expected an `async fn({A}, {B}, …) -> Result<{Output}, Failure>`",
-    note = "to return `anyhow::Result`, your own error or `()`, import `AnyResult` and pass `function.any_result()`, or use `Router::event`",
+    label = "expected an `async fn({A}, {B}, …) -> anyhow::Result<()>`",
+    note = "the function may also return `{Output}`, and any error that converts into `Failure`",
     note = "typed_fn takes `async fn(&mut Connection, &T)`, optionally followed by `&Message`; raw_fn takes `async fn(&mut Connection, &Message)`",
-    note = "the batch forms take `&[&T]` or `&[&Message]` and return `Vec<Handled>`",
-    note = "leased_with_state takes `async fn(T, Lease, &State)`; commit_with_fn takes `async fn(&mut Connection, &Output)`",
+    note = "the batch forms take `&[&T]` or `&[&Message]`",
     note = "a last parameter `&State` needs `.with_state(state)`, and `.with_state(state)` needs that parameter",
     note = "the future must be `Send`: hold no `Rc` or `std::sync::MutexGuard` across an `.await`",
-    note = "a closure needs annotated parameters and cannot borrow what it captures; pass that as state"
+    note = "a closure needs annotated parameters and an annotated error type, and cannot borrow what it captures; pass that as state"
 )]
 pub trait Signature<'a, A, B, C, X, Output, Args>: Send + Sync + 'static {
     /// The function's future.
@@ -43,64 +46,34 @@ pub trait Signature<'a, A, B, C, X, Output, Args>: Send + Sync + 'static {
     fn invoke(&self, a: A, b: B, c: C, state: &'a X) -> Self::Future;
 
     /// Whether a batch function's only result stands for all its messages.
-    #[doc(hidden)]
-    fn has_one_result(&self) -> bool {
-        false
-    }
+    fn has_one_result(&self) -> bool;
 }
 
-#[diagnostic::do_not_recommend]
-impl<'a, F, Fut, A, B, C, O> Signature<'a, A, B, C, NoState, O, [(); 2]> for F
-where
-    F: Fn(A, B) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<O, Failure>> + Send + 'a,
-{
-    type Future = Fut;
+macro_rules! signature {
+    ($state:ty, $args:ty, |$c:pat_param, $x:pat_param| ($($value:expr => $parameter:ty),*) $(, $X:ident as $T:ident)?) => {
+        #[diagnostic::do_not_recommend]
+        impl<'a, F, Fut, A, B, C, V, E, O: 'a $(, $X, $T)?> Signature<'a, A, B, C, $state, O, $args> for F
+        where
+            F: Fn(A, B $(, $parameter)*) -> Fut + Send + Sync + 'static,
+            Fut: Future<Output = Result<V, E>> + Send + 'a,
+            V: Success<O> + 'a,
+            E: Into<Failure> + 'a,
+            $($X: Borrow<$T>, $T: ?Sized + 'static,)?
+        {
+            type Future = Map<Fut, fn(Result<V, E>) -> Result<O, Failure>>;
 
-    fn invoke(&self, a: A, b: B, _: C, _: &'a NoState) -> Fut {
-        self(a, b)
-    }
+            fn invoke(&self, a: A, b: B, $c: C, $x: &'a $state) -> Self::Future {
+                self(a, b $(, $value)*).map(convert)
+            }
+
+            fn has_one_result(&self) -> bool {
+                V::COVERS_BATCH
+            }
+        }
+    };
 }
 
-#[diagnostic::do_not_recommend]
-impl<'a, F, Fut, A, B, C, O> Signature<'a, A, B, C, NoState, O, [(); 3]> for F
-where
-    F: Fn(A, B, C) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<O, Failure>> + Send + 'a,
-{
-    type Future = Fut;
-
-    fn invoke(&self, a: A, b: B, c: C, _: &'a NoState) -> Fut {
-        self(a, b, c)
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<'a, F, Fut, A, B, C, X, T, O> Signature<'a, A, B, C, State<X>, O, [PhantomData<T>; 3]> for F
-where
-    F: Fn(A, B, &'a T) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<O, Failure>> + Send + 'a,
-    X: Borrow<T>,
-    T: ?Sized + 'static,
-{
-    type Future = Fut;
-
-    fn invoke(&self, a: A, b: B, _: C, state: &'a State<X>) -> Fut {
-        self(a, b, state.0.borrow())
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<'a, F, Fut, A, B, C, X, T, O> Signature<'a, A, B, C, State<X>, O, [PhantomData<T>; 4]> for F
-where
-    F: Fn(A, B, C, &'a T) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<O, Failure>> + Send + 'a,
-    X: Borrow<T>,
-    T: ?Sized + 'static,
-{
-    type Future = Fut;
-
-    fn invoke(&self, a: A, b: B, c: C, state: &'a State<X>) -> Fut {
-        self(a, b, c, state.0.borrow())
-    }
-}
+signature!(NoState, [(); 2], |_, _| ());
+signature!(NoState, [(); 3], |c, _| (c => C));
+signature!(State<X>, [PhantomData<T>; 3], |_, state| (state.0.borrow() => &'a T), X as T);
+signature!(State<X>, [PhantomData<T>; 4], |c, state| (c => C, state.0.borrow() => &'a T), X as T);

@@ -1,11 +1,13 @@
 //! Handlers that run outside a transaction.
 
+use std::marker::PhantomData;
+
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
-use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use super::Lease;
+use crate::function::result::{Success, convert};
 use crate::handler::Handled;
 use crate::handler::decode::json;
 use crate::store::InboxStore;
@@ -84,84 +86,54 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
 
 /// A lease handler created from a function; see [`leased`].
 pub struct Leased<T, F> {
-    decode: fn(&Message) -> Result<T, Failure>,
     handle: F,
+    body: PhantomData<fn() -> T>,
 }
 
 /// Creates a lease handler from an async function that takes the JSON body as a `T`. **It is called for every event type**, so
 /// use it for messages without one, or in a [`LeaseRouter`](super::LeaseRouter).
 ///
-/// A body that does not decode is poison. The function returns [`Handled`], or any value for
-/// [`commit_with_fn`](Leased::commit_with_fn). Pass the handler to [`Consumer::leased`](crate::Consumer::leased). For other
-/// results, see [`AnyResult`](crate::AnyResult).
+/// A body that does not decode is poison. The function returns `()` or [`Handled`], and any error that converts into a [`Failure`].
+/// Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
 ///
 /// ```
 /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
-/// use aftercommit_inbox::{Handled, Lease, leased};
+/// use aftercommit_inbox::{Lease, leased};
 ///
-/// let handler = leased(|phone: String, lease: Lease| async move {
+/// async fn notify(phone: String, lease: Lease) -> anyhow::Result<()> {
 ///     send_sms(&phone, lease.idempotency_key()).await?;
-///     Ok(Handled::Applied)
-/// });
+///     Ok(())
+/// }
+///
+/// let handler = leased(notify);
 /// ```
-pub const fn leased<T, O, F, Fut>(handle: F) -> Leased<T, F>
+pub const fn leased<T, F, Fut>(handle: F) -> Leased<T, F>
 where
     T: DeserializeOwned,
     F: Fn(T, Lease) -> Fut,
-    Fut: Future<Output = Result<O, Failure>>,
 {
-    Leased { decode: json::<T>, handle }
-}
-
-/// Like [`leased`], for a function that takes the undecoded message.
-pub const fn lease_fn<O, F, Fut>(handle: F) -> Leased<Message, F>
-where
-    F: Fn(Message, Lease) -> Fut,
-    Fut: Future<Output = Result<O, Failure>>,
-{
-    Leased { decode: |message| Ok(message.clone()), handle }
-}
-
-impl<T, F> Leased<T, F> {
-    /// Like [`commit_with_fn`](Self::commit_with_fn), for a closure that takes the connection, the function's result and the
-    /// message, and returns a boxed future.
-    pub const fn commit_with<C, O, Fut, G>(self, complete: G) -> CommitWith<T, F, G>
-    where
-        F: Fn(T, Lease) -> Fut,
-        Fut: Future<Output = Result<O, Failure>>,
-        G: for<'a> Fn(&'a mut C, &'a O, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>,
-    {
-        CommitWith { leased: self, complete }
-    }
-
-    pub(crate) fn validate(&self, message: &Message) -> Result<(), Failure> {
-        (self.decode)(message).map(drop)
-    }
-
-    pub(crate) fn call<Fut>(&self, lease: &Lease) -> Result<Fut, Failure>
-    where
-        F: Fn(T, Lease) -> Fut,
-    {
-        Ok((self.handle)((self.decode)(lease.message())?, lease.clone()))
-    }
+    Leased { handle, body: PhantomData }
 }
 
 #[async_trait]
-impl<S, T, F, Fut> LeaseHandler<S> for Leased<T, F>
+impl<S, T, F, Fut, V, E> LeaseHandler<S> for Leased<T, F>
 where
     S: InboxStore,
-    T: 'static,
+    T: DeserializeOwned + 'static,
     F: Fn(T, Lease) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<Handled, Failure>> + Send,
+    Fut: Future<Output = Result<V, E>> + Send,
+    V: Success<Handled>,
+    E: Into<Failure>,
 {
     type Output = Handled;
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.validate(message)
+        json::<T>(message).map(drop)
     }
 
     async fn handle(&self, lease: &Lease) -> Result<Handled, Failure> {
-        self.call(lease)?.await
+        let call = self.call(lease)?;
+        convert(call.await)
     }
 
     async fn complete(
@@ -178,53 +150,19 @@ where
     }
 }
 
-/// A lease handler with writes of its own; see [`Leased::commit_with`].
-pub struct CommitWith<T, F, G> {
-    leased: Leased<T, F>,
-    complete: G,
-}
-
-#[async_trait]
-impl<S, T, O, F, Fut, G> LeaseHandler<S> for CommitWith<T, F, G>
-where
-    S: InboxStore,
-    T: 'static,
-    O: Send + Sync + 'static,
-    F: Fn(T, Lease) -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<O, Failure>> + Send,
-    G: for<'a> Fn(&'a mut S::Connection, &'a O, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>
-        + Send
-        + Sync
-        + 'static,
-{
-    type Output = O;
-
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.leased.validate(message)
-    }
-
-    async fn handle(&self, lease: &Lease) -> Result<O, Failure> {
-        self.leased.call(lease)?.await
-    }
-
-    async fn complete(
-        &self,
-        db: &mut S::Connection,
-        output: &O,
-        message: &Message,
-    ) -> Result<Handled, Failure> {
-        (self.complete)(db, output, message).await
+impl<T: DeserializeOwned, F> Leased<T, F> {
+    /// It is not async, so that the body need not be `Send`.
+    fn call<Fut>(&self, lease: &Lease) -> Result<Fut, Failure>
+    where
+        F: Fn(T, Lease) -> Fut,
+    {
+        let body = json(lease.message())?;
+        Ok((self.handle)(body, lease.clone()))
     }
 }
 
 impl<T, F> std::fmt::Debug for Leased<T, F> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Leased").field("body", &std::any::type_name::<T>()).finish_non_exhaustive()
-    }
-}
-
-impl<T, F, G> std::fmt::Debug for CommitWith<T, F, G> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CommitWith").field("leased", &self.leased).finish_non_exhaustive()
     }
 }

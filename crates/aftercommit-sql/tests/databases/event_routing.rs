@@ -51,7 +51,7 @@ async fn call(handler: &impl Handler<SqliteInbox>, message: &Message) -> Result<
 #[tokio::test]
 async fn only_unrouted_types_are_ignored_or_reach_the_fallback() {
     let database = Database::sqlite().await;
-    let other = raw_fn(async |_: &mut SqliteConnection, _: &Message| Ok(Handled::Duplicate));
+    let other = raw_fn(async |_: &mut SqliteConnection, _: &Message| anyhow::Ok(Handled::Duplicate));
     let routers = [router(), router().ignore_others(), router().fallback(other)]
         .map(|router| sequenced(database.store.clone(), &billing(), router));
     // With whether the circuit breaker ignores the message.

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex};
 
-use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
+use aftercommit_core::{EventType, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::letters::State;
 use aftercommit_inbox::{
-    AnyResult as _, Consumer, Handled, Lease, Router, leased, leased_with_state, raw_batch_fn, raw_fn,
-    typed_batch_fn, typed_fn, typed_with_fn,
+    Consumer, Handled, Lease, LeaseRouter, Router, leased, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn,
+    typed_with_fn,
 };
 use aftercommit_sql::SqliteInbox;
 use sqlx::{Connection as _, SqliteConnection};
@@ -151,20 +151,27 @@ async fn batch_functions_receive_bodies_and_messages_in_the_same_order() {
 
 #[tokio::test]
 async fn lease_functions_pass_their_result_to_the_commit() {
-    async fn double(number: u32, _: Lease) -> Result<u32, Failure> {
-        Ok(number * 2)
+    #[derive(serde::Deserialize)]
+    struct Number(u32);
+    impl EventType for Number {
+        const TOPIC: &str = "orders";
+        const TYPE: &str = "a";
     }
-    async fn record(number: u32, lease: Lease, calls: &Mutex<Vec<String>>) -> Result<u32, Failure> {
+    async fn double(number: &Number, _: Lease) -> Result<u32, Failure> {
+        Ok(number.0 * 2)
+    }
+    async fn record(number: &Number, lease: Lease, calls: &Mutex<Vec<String>>) -> Result<u32, Failure> {
         calls.lock().unwrap().push(lease.idempotency_key().to_owned());
-        Ok(number)
+        Ok(number.0)
     }
-    let messages = [("a", "1"), ("b", "x")];
-    let handler = leased(double).commit_with_fn(body_message_state).with_state(Label("state"));
-    assert_eq!(run(|inbox| Consumer::leased(inbox, handler), &messages, 1).await, ["2 a state"]);
+    let messages = [("a", "1")];
+    let label = Arc::new(Label("state"));
+    let handler = LeaseRouter::new().event_with_commit(double, body_message_state).with_state(label);
+    assert_eq!(run(|inbox| Consumer::leased(inbox, handler), &messages, 0).await, ["2 a state"]);
 
     let calls = Arc::new(Mutex::new(Vec::new()));
-    let handler = leased_with_state(Arc::clone(&calls), record).commit_with_fn(body);
-    assert_eq!(run(|inbox| Consumer::leased(inbox, handler), &messages, 1).await, ["1"]);
+    let handler = LeaseRouter::new().event_with_commit(record, body).with_state(Arc::clone(&calls));
+    assert_eq!(run(|inbox| Consumer::leased(inbox, handler), &messages, 0).await, ["1"]);
     assert_eq!(*calls.lock().unwrap(), ["a"]);
 }
 
@@ -197,8 +204,8 @@ async fn unit_result_applies_a_whole_batch_or_a_leased_message() {
         Ok(())
     }
     let messages = [("a", "1"), ("b", "2")];
-    let together =
-        |inbox| Consumer::batch(inbox, typed_batch_fn(batch.any_result())).max_batch(2).max_wait(HOUR / 120);
+    let together = |inbox| Consumer::batch(inbox, typed_batch_fn(batch)).max_batch(2).max_wait(HOUR / 120);
     assert_eq!(run(together, &messages, 0).await, ["3"]);
-    assert!(run(|inbox| Consumer::leased(inbox, leased(call.any_result())), &messages, 1).await.is_empty());
+    let messages = [("a", "1"), ("b", "2"), ("not-json", "x")];
+    assert!(run(|inbox| Consumer::leased(inbox, leased(call)), &messages, 2).await.is_empty());
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::letters::State;
-use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Lease, Running, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Running};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_model_store::Edit;
 use async_trait::async_trait;
+use test_support::lease::on_lease;
 use test_support::suites::AnyStore;
 pub(crate) use test_support::until::eventually;
 
@@ -123,7 +124,7 @@ impl<'a, S: Store> Harness<'a, S> {
             Mode::Batch => Consumer::new(store, recorder).max_batch(5),
             Mode::Lease => Consumer::leased(
                 store,
-                lease_fn(move |_, lease: Lease| std::future::ready(recorder.call(lease.message()))),
+                on_lease(move |lease| std::future::ready(recorder.call(lease.message()))),
             )
             .lanes(4),
         }

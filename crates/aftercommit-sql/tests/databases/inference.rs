@@ -3,10 +3,9 @@
 
 use aftercommit_core::{BoxError, EventType, Failure, Message};
 use aftercommit_inbox::driver::LeaseStore;
-use aftercommit_inbox::driver::function::{NoState, Signature};
 use aftercommit_inbox::{
-    AnyResult as _, Consumer, Deduplicator, Handled, Handler, InboxStore, Lease, Router, lease_fn, leased,
-    leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
+    AnyResult as _, Consumer, Deduplicator, Handled, InboxStore, Lease, Router, batch_fn, handler_fn, leased,
+    raw_batch_fn, raw_fn, typed, typed_batch_fn, typed_fn, typed_with_fn,
 };
 
 struct Db;
@@ -32,66 +31,54 @@ async fn returns<T, E>(_: &mut Db, _: &Placed) -> Result<T, E> {
     std::future::pending().await
 }
 
-fn closures_infer_handled_and_failure<S: LeaseStore<Connection = Db>>(store: fn() -> S) -> Vec<Consumer<S>> {
-    let stored = async |_: &mut Db, _: &Message| Ok(Handled::Applied);
+fn boxed_closures_infer_handled_and_failure<S: InboxStore<Connection = Db>>(
+    store: fn() -> S,
+) -> Vec<Consumer<S>> {
+    let parse = typed(|_: &mut Db, text: &String, _| {
+        Box::pin(async move {
+            text.parse::<u32>()?;
+            Ok(Handled::Applied)
+        })
+    });
     let router = Router::new()
-        .on("a", 1, raw_fn(stored))
-        .on("b", 1, typed_fn(|_: &mut Db, _: &u32| async { Ok(Handled::Applied) }))
-        .on("c", 1, typed_fn(async |_: &mut Db, _: &u32| Err(Failure::poison("no"))))
-        .on("d", 1, typed_fn(async |_: &mut Db, _: &u32| Err(std::fmt::Error.into())))
-        .on("e", 1, typed_fn(async |_: &mut Db, _: &u32| panic!("diverges")))
-        .on("f", 1, typed_fn(async |_: &mut Db, _: &u32| std::future::pending().await))
-        .on("g", 1, typed_fn(returns))
-        .on(
-            "h",
-            1,
-            typed_with_fn(|_| Ok(1), async |_: &mut Db, _: &u32, _: &u8| Ok(Handled::Applied))
-                .with_state(1_u8),
-        );
-    let parse = async |_: &mut Db, text: &String| {
-        text.parse::<u32>()?;
-        Ok(Handled::Applied)
-    };
-    let collect = async |_: &mut Db, all: &[&u32]| Ok(all.iter().map(|_| Handled::Applied).collect());
-    let number = leased(|text: String, _| async move { Ok(text.parse::<u32>()?) });
-    let unit = leased_with_state(1_u8, async |_: u32, _: Lease, _: &u8| Ok(()));
-    let _unused = lease_fn(|_, _| async { Ok(()) });
+        .on("a", 1, parse)
+        .on("b", 1, handler_fn(|_: &mut Db, _| Box::pin(async { Err(Failure::poison("no")) })))
+        .on("c", 1, handler_fn(|_: &mut Db, _| Box::pin(async { Err(std::fmt::Error.into()) })))
+        .on("d", 1, handler_fn(|_: &mut Db, _| Box::pin(std::future::pending())));
+    let collect = batch_fn(|_: &mut Db, all| {
+        Box::pin(async move { Ok(all.iter().map(|_| Handled::Applied).collect()) })
+    });
     vec![
         Consumer::new(store(), router),
         Consumer::new(store(), Router::default()),
-        Consumer::new(store(), typed_fn(parse)),
-        Consumer::batch(store(), typed_batch_fn(collect)),
-        Consumer::leased(store(), lease_fn(|_, _| async { Ok(Handled::Applied) })),
-        Consumer::leased(store(), lease_fn(async |_, _| Err(Failure::poison("no")))),
-        Consumer::leased(store(), lease_fn(|_, _| async { panic!("diverges") })),
-        Consumer::leased(store(), lease_fn(|_, _| std::future::pending())),
-        Consumer::leased(store(), unit.commit_with(|_, _, _| Box::pin(async { Ok(Handled::Applied) }))),
-        Consumer::leased(
-            store(),
-            number.commit_with(|_, number, _| {
-                Box::pin(async { Err(Failure::poison(number.pow(2).to_string())) })
-            }),
-        ),
+        Consumer::batch(store(), collect),
     ]
 }
 
-fn generic_arguments_can_be_named<S: LeaseStore<Connection = Db>>(store: fn() -> S) -> Vec<Consumer<S>> {
-    let handler = typed_fn::<Placed, _, [(); 2]>(returns::<Handled, Failure>);
+fn closures_need_only_an_error_type<S: LeaseStore<Connection = Db>>(store: fn() -> S) -> Vec<Consumer<S>> {
+    let decoded = typed_with_fn(|_| Ok(1), async |_: &mut Db, _: &u32, _: &u8| anyhow::Ok(()));
+    let router = Router::new()
+        .on("a", 1, raw_fn(async |_: &mut Db, _: &Message| anyhow::Ok(Handled::Applied)))
+        .on("b", 1, typed_fn(|_: &mut Db, _: &u32| async { Ok::<_, Failure>(Handled::Applied) }))
+        .on("c", 1, decoded.with_state(1_u8));
+    let parse = leased(|text: String, _| async move {
+        text.parse::<u32>()?;
+        anyhow::Ok(())
+    });
     vec![
-        Consumer::new(store(), Router::<S>::new().on("a", 1, handler)),
-        Consumer::new(
+        Consumer::new(store(), router),
+        Consumer::batch(
             store(),
-            Router::<_>::new().on("a", 1, own_bound(async |_: &mut Db, _: &Message| Ok(Handled::Applied))),
+            typed_batch_fn(async |_: &mut Db, _: &[&u32]| anyhow::Ok(vec![Handled::Applied])),
         ),
-        Consumer::leased(store(), leased::<u32, Handled, _, _>(|_, _| async { Ok(Handled::Applied) })),
+        Consumer::batch(store(), raw_batch_fn(async |_: &mut Db, _: &[&Message]| anyhow::Ok(()))),
+        Consumer::leased(store(), parse),
     ]
 }
 
-fn own_bound<S: InboxStore, F, Args: 'static>(function: F) -> impl Handler<S>
-where
-    F: for<'a> Signature<'a, &'a mut S::Connection, &'a Message, (), NoState, Handled, Args>,
-{
-    raw_fn(function)
+fn generic_arguments_can_be_named<S: InboxStore<Connection = Db>>(store: S) -> Consumer<S> {
+    let handler = typed_fn::<Placed, _, [(); 2]>(returns::<Handled, Failure>);
+    Consumer::new(store, Router::<S>::new().on("a", 1, handler))
 }
 
 fn own_lease_bound<S: LeaseStore, Fut>(store: S, function: fn(u32, Lease) -> Fut) -> Consumer<S>
@@ -105,12 +92,9 @@ fn functions_return_any_error<S: LeaseStore<Connection = Db>>(store: fn() -> S) 
     async fn call(_: u32, _: Lease) -> anyhow::Result<()> {
         Ok(())
     }
-    async fn with_state(_: u32, _: Lease, _: &u8) -> anyhow::Result<()> {
-        Ok(())
-    }
     let router = Router::new()
-        .on("a", 1, typed_fn(returns::<(), anyhow::Error>.any_result()))
-        .on("b", 1, typed_fn(returns::<Handled, std::io::Error>.any_result()))
+        .on("a", 1, typed_fn(returns::<(), anyhow::Error>))
+        .on("b", 1, typed_fn(returns::<Handled, std::io::Error>))
         .event(returns::<(), BoxError>)
         .event(returns::<(), Refusal>)
         .event(async |_: &mut Db, _: &Placed, _: &Message| anyhow::Ok(()));
@@ -124,21 +108,7 @@ fn functions_return_any_error<S: LeaseStore<Connection = Db>>(store: fn() -> S) 
         Consumer::new(store(), router),
         Consumer::new(store(), stateful),
         Consumer::new(store(), typed_fn(returns::<(), anyhow::Error>.any_result())),
-        Consumer::batch(
-            store(),
-            raw_batch_fn((async |_: &mut Db, _: &[&Message]| anyhow::Ok(())).any_result()),
-        ),
-        Consumer::leased(store(), leased(call.any_result())),
-        Consumer::leased(
-            store(),
-            leased(call.any_result()).commit_with_fn(async |_: &mut Db, (): &()| Ok(Handled::Applied)),
-        ),
-        Consumer::leased(store(), leased_with_state(1_u8, with_state.any_result())),
-        Consumer::leased(
-            store(),
-            lease_fn((async |_: Message, _: Lease| anyhow::Ok(Placed)).any_result())
-                .commit_with_fn(returns::<(), BoxError>.any_result()),
-        ),
+        Consumer::leased(store(), leased(call)),
     ]
 }
 

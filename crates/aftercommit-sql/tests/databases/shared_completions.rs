@@ -7,8 +7,9 @@ use aftercommit_conformance::driver::faults::{Fault, FaultyStore, Script, Seam, 
 use aftercommit_core::{Failure, Message, Subscription};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::lease::Acquisition;
-use aftercommit_inbox::{Consumer, Handled, Lease, LeaseHandler, LeaseRouter, Outcome, Running, lease_fn};
-use test_support::suites::{AnySession, AnyStore};
+use aftercommit_inbox::{Consumer, Handled, LeaseHandler, LeaseRouter, Outcome, Running};
+use test_support::lease::on_lease;
+use test_support::suites::AnyStore;
 use tokio::sync::Semaphore;
 
 use crate::database::{Database, HOUR, Store, granted, key};
@@ -48,7 +49,7 @@ impl Calls {
 
     fn handler(&self) -> impl LeaseHandler<Faulty> + use<> {
         let calls = self.clone();
-        LeaseRouter::new().fallback(lease_fn(move |message, _: Lease| calls.clone().call(message)))
+        LeaseRouter::new().fallback(on_lease(move |lease| calls.clone().call(lease.message().clone())))
     }
 
     /// Returns once every message is in its handler.
@@ -96,12 +97,9 @@ async fn completions_with_writes_have_their_own_transactions<S: Store>(database:
     let handler = {
         let calls = calls.clone();
         let writes = Arc::clone(&writes);
-        lease_fn(move |message, _: Lease| calls.clone().call(message)).commit_with(
-            move |_: &mut AnySession, handled: &Handled, _: &Message| {
-                writes.fetch_add(1, SeqCst);
-                Box::pin(std::future::ready(Ok(*handled)))
-            },
-        )
+        on_lease(move |lease| calls.clone().call(lease.message().clone())).with_write(move |_| {
+            writes.fetch_add(1, SeqCst);
+        })
     };
     let (harness, running) = calls.start(database, &script, LeaseRouter::new().fallback(handler)).await;
     calls.may_return.add_permits(MESSAGES);

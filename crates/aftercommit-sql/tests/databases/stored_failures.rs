@@ -11,10 +11,11 @@ use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, 
 use aftercommit_inbox::driver::{Failures, Session as _};
 use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::letters::{DeadLetterFilter, Query, StoredFailures};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn};
 use aftercommit_model_store::Edit;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use test_support::lease::on_lease;
 
 use crate::database::{Database, HOUR, SqlStore, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
@@ -291,7 +292,7 @@ async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Databa
     let all_lanes = Arc::new(tokio::sync::Barrier::new(4));
     let start = async || {
         let all_lanes = Arc::clone(&all_lanes);
-        let handler = lease_fn(move |_, _| {
+        let handler = on_lease(move |_| {
             let all_lanes = Arc::clone(&all_lanes);
             async move {
                 all_lanes.wait().await;

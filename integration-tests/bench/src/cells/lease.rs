@@ -6,8 +6,11 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::{Consumer, Handled, lease_fn};
+use aftercommit_core::{Failure, Message};
+use aftercommit_inbox::{Consumer, Handled, Lease, LeaseHandler};
 use aftercommit_sql::PgInbox;
+use async_trait::async_trait;
+use sqlx::PgConnection;
 
 use crate::app;
 use crate::error::Result;
@@ -26,28 +29,38 @@ const CONNECTIONS: usize = 8;
 /// The consumer's default.
 const PREFETCH: u16 = 5 * HANDLERS;
 
+struct Slow {
+    has_write: bool,
+}
+
+#[async_trait]
+impl LeaseHandler<PgInbox> for Slow {
+    type Output = ();
+
+    async fn handle(&self, _: &Lease) -> Result<(), Failure> {
+        tokio::time::sleep(HANDLER_TIME).await;
+        Ok(())
+    }
+
+    async fn complete(&self, db: &mut PgConnection, _: &(), message: &Message) -> Result<Handled, Failure> {
+        if self.has_write { app::apply(db, message).await } else { Ok(Handled::Applied) }
+    }
+
+    fn result_without_writes(&self, _: &(), _: &Message) -> Option<Handled> {
+        (!self.has_write).then_some(Handled::Applied)
+    }
+}
+
 /// Each completion has a transaction of its own, for the handler's write.
 pub(super) async fn slow_handlers(target: &Target, options: &Options) -> Result<Row> {
-    let build = |store: PgInbox| {
-        let call = lease_fn(async |_, _| {
-            tokio::time::sleep(HANDLER_TIME).await;
-            Ok(())
-        });
-        Consumer::leased(store, call.commit_with(|db, (), message| Box::pin(app::apply(db, message))))
-    };
+    let build = |store| Consumer::leased(store, Slow { has_write: true });
     let row = against_ideal(target, options, TITLE, "effects", build).await?;
     Ok(Row { note: format!("each completion inserts one row; {}", row.note), ..row })
 }
 
 /// A completion runs no user code, so only the inbox record shows that a message was handled.
 pub(super) async fn without_write(target: &Target, options: &Options) -> Result<Row> {
-    let build = |store: PgInbox| {
-        let handler = lease_fn(async |_, _| {
-            tokio::time::sleep(HANDLER_TIME).await;
-            Ok(Handled::Applied)
-        });
-        Consumer::leased(store, handler)
-    };
+    let build = |store| Consumer::leased(store, Slow { has_write: false });
     against_ideal(target, options, NO_WRITE_TITLE, "inbox_messages", build).await
 }
 

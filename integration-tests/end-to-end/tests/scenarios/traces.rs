@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::{Consumer, Handled, InboxStore, Outcome, batch_fn, handler_fn, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, InboxStore, Outcome, batch_fn, handler_fn};
 use aftercommit_outbox::{Event, OutboxStore as _, Relay};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use opentelemetry::trace::{SpanKind, Status};
 use sqlx::SqliteConnection;
 use tempfile::TempDir;
 use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
+use test_support::lease::on_lease;
 use tracing::Instrument as _;
 
 use self::collector::{Collector, attribute};
@@ -88,7 +89,7 @@ async fn one_trace_reaches_the_retried_handler(broker: Arc<dyn Broker>, is_lease
     let (system, store) = (fixture.broker.product(), fixture.store.clone());
     fixture.checkout(if system == "memory" { LOG_INJECTION } else { "order-1" }).await;
     let consumer = if is_leased {
-        Consumer::leased(store, lease_fn(move |_, _| std::future::ready(work())))
+        Consumer::leased(store, on_lease(move |_| std::future::ready(work())))
     } else {
         Consumer::new(
             store,

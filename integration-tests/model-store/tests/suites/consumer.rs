@@ -7,8 +7,9 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Destination, Failure, Message, MessageId, Outgoing, Subscription};
 use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::driver::{LeaseStore as _, Session as _};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn};
 use aftercommit_model_store::{Database, Loss, ModelStore, Reply};
+use test_support::lease::on_lease;
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::{Instant, sleep};
 
@@ -62,7 +63,7 @@ async fn leased_redeliveries_that_outnumber_the_connections_resume_after_an_outa
 ) {
     database.set_interceptor(|_| Reply { latency: Duration::from_millis(20), loss: None });
     let outage_ends = Instant::now() + MINUTE;
-    let handler = lease_fn(move |_, _| async move {
+    let handler = on_lease(move |_| async move {
         if Instant::now() < outage_ends {
             Err(Failure::infrastructure("unavailable"))
         } else {
@@ -88,7 +89,7 @@ async fn unanswered_start_counts_are_not_crashes(database: &Database, store: &Mo
 }
 
 async fn former_holder_lets_its_successor_renew_after_an_outage(database: &Database, store: &ModelStore) {
-    let handler = lease_fn(|_, _| async {
+    let handler = on_lease(|_| async {
         sleep(Duration::from_secs(50)).await;
         Ok(Handled::Applied)
     });
@@ -114,9 +115,8 @@ async fn completion_that_breaks_its_connection_delays_no_other_message(
     store: &ModelStore,
 ) {
     let commits_to_lose = lose(database, "commit", Loss::Request, 0);
-    let handler = lease_fn(|_, _| async { Ok(()) }).commit_with(move |_: &mut AnySession, (), message| {
+    let handler = on_lease(|_| async { Ok(Handled::Applied) }).with_write(move |message| {
         commits_to_lose.store((message.id.as_deref() == Some(b"0")).into(), Ordering::Relaxed);
-        Box::pin(async { Ok(Handled::Applied) })
     });
     let (broker, consumer) =
         (broker_with_redeliveries(0).await, Consumer::leased(AnyStore::full(store.clone()), handler));

@@ -11,12 +11,11 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
-use aftercommit_inbox::{
-    Consumer, Handled, InboxStore as _, Lease, Outcome, handler_fn, lease_fn, sequenced,
-};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, sequenced};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_memory::driver::Distribution;
 use aftercommit_model_store::{Connection, Database, ModelStore, Reply};
+use test_support::lease::on_lease;
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::sleep;
 
@@ -144,7 +143,7 @@ async fn resumed_instance_does_not_take_over_its_own_lease(database: &Database, 
     let broker = broker_with(&subscription(), &["a"]).await;
     let calls = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&calls);
-    let handler = lease_fn(move |_, _: Lease| {
+    let handler = on_lease(move |_| {
         counter.fetch_add(1, Ordering::Relaxed);
         async {
             sleep(SECOND * 5).await;

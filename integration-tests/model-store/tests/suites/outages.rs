@@ -6,8 +6,9 @@ use std::time::Duration;
 use aftercommit_core::{Failure, RetryPolicy};
 use aftercommit_inbox::driver::failures::{LeaseRequest, Scope};
 use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Lease, handler_fn, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, handler_fn};
 use aftercommit_model_store::{Database, ModelStore};
+use test_support::lease::on_lease;
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::sleep;
 
@@ -89,7 +90,7 @@ async fn reported_outage_lasts_while_two_copies_take_turns_with_their_lease(
     let mut instances = Vec::new();
     // The prefetch gives each instance one copy.
     for _ in 0..2 {
-        let handler = lease_fn(|_, _: Lease| async {
+        let handler = on_lease(|_| async {
             sleep(SECOND).await;
             Err(Failure::infrastructure("the dependency is unavailable"))
         });
@@ -108,7 +109,7 @@ async fn reported_outage_lasts_while_two_copies_take_turns_with_their_lease(
 
 async fn outage_is_reported_before_its_lease_is_released(database: &Database, _: &ModelStore) {
     let broker = broker_with(&subscription(), &["a"]).await;
-    let handler = lease_fn(|_, _: Lease| async {
+    let handler = on_lease(|_| async {
         sleep(SECOND * 2).await;
         Err(Failure::infrastructure("the dependency is unavailable"))
     });

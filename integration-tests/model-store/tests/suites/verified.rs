@@ -9,8 +9,9 @@ use aftercommit_inbox::driver::lease::NoResponse;
 use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
 use aftercommit_inbox::lease::Throttled;
 use aftercommit_inbox::letters::{Query, State, StoredFailures};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Lease, Outcome, Running, lease_fn};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Running};
 use aftercommit_model_store::{Database, ModelStore, Reply};
+use test_support::lease::on_lease;
 use tokio::time::sleep;
 
 use crate::interruptions::{SECOND, broker_with, publish};
@@ -80,7 +81,7 @@ impl Application {
         F: Future<Output = Result<(), Failure>> + Send,
     {
         let application = self.clone();
-        let handler = lease_fn(move |_, lease: Lease| {
+        let handler = on_lease(move |lease| {
             let id = lease.idempotency_key().to_owned();
             application.calls.lock().unwrap().push(id.clone());
             let response = respond(application.clone(), id);
@@ -328,7 +329,7 @@ async fn unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed(
 ) {
     let broker = broker_with(&subscription(), &["bad-1", "bad-2", "bad-3", "bad-4", "bad-5", "bad-6"]).await;
     let application = Application::new(database);
-    let handler = lease_fn(move |_, lease: Lease| {
+    let handler = on_lease(move |lease| {
         let application = application.clone();
         async move {
             let id = lease.idempotency_key();

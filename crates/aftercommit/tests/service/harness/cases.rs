@@ -14,9 +14,10 @@ use aftercommit::testing::Outcome::{Applied, DeadLetter, Duplicate, Early, Rejec
 use aftercommit::testing::TestService;
 use aftercommit::{
     Consumer, Failure, Handled, Handler, Message, RetryPolicy, SequenceStore, Service, Subscription,
-    batch_fn, lease_fn, sequenced,
+    batch_fn, sequenced,
 };
 use serde::{Deserialize, Serialize};
+use test_support::lease::on_lease;
 
 pub(crate) type Checked = Result<(), BoxError>;
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
@@ -130,7 +131,7 @@ pub(crate) async fn retries_run_only_on_request_until_exhausted<S: Store>(store:
     let in_batch = batch_fn(|_: &mut S::Connection, messages| {
         Box::pin(async { messages.iter().map(|message| Bill::default().call(message)).collect() })
     });
-    let leased = lease_fn(|message, _| async move { Bill::default().call(&message) });
+    let leased = on_lease(|lease| async move { Bill::default().call(lease.message()) });
     let service = Service::new(store, "unused")
         .failures_in_database(false)
         .consumer_with(single, |store| Consumer::new(store, Bill::default()).lanes(32).rate_limit(1, HOUR))

@@ -12,9 +12,10 @@ use aftercommit_end_to_end::test_consumer::{self, Killable, Tune, outcomes, shut
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
-use aftercommit_inbox::{Consumer, DeadLetters, Handled, Running, handler_fn, lease_fn, metric};
+use aftercommit_inbox::{Consumer, DeadLetters, Handled, Running, handler_fn, metric};
 use aftercommit_sql::PgInbox;
 use sqlx::PgConnection;
+use test_support::lease::on_lease;
 use test_support::rocketmq::classic::send_batch;
 use tokio::sync::Semaphore;
 
@@ -88,7 +89,7 @@ impl Batches {
         };
         let store = self.database.inbox();
         (self.tune)(if self.is_leased {
-            Consumer::leased(store, lease_fn(move |_, _| work()))
+            Consumer::leased(store, on_lease(move |_| work()))
         } else {
             Consumer::new(store, handler_fn(move |_: &mut PgConnection, _| Box::pin(work())))
         })
