@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::driver::audit::Discarded;
-use aftercommit_inbox::driver::failures::admin::retry_conflicts;
+use aftercommit_inbox::driver::dead_letters::retry_conflicts;
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

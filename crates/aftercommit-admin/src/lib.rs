@@ -7,7 +7,7 @@
 //! # async fn example(admin: aftercommit_admin::Admin) -> Result<(), aftercommit_core::BoxError> {
 //! use aftercommit_admin::{Operation, Operator};
 //! use aftercommit_core::FailureStorage;
-//! use aftercommit_inbox::letters::{Bulk, IfHandled, Query};
+//! use aftercommit_inbox::dead_letters::{Bulk, IfHandled, Query};
 //!
 //! let query = Query::default().consumer("billing");
 //! let replay = Operation::Replay(&query, FailureStorage::Database, IfHandled::Keep);
@@ -18,6 +18,7 @@
 //! ```
 
 mod consumers;
+mod dead_letters;
 mod deployments;
 mod doctor;
 pub mod driver;
@@ -27,7 +28,6 @@ mod rebuild;
 mod recording;
 mod sources;
 pub mod status;
-mod stored;
 mod text;
 mod trace;
 
@@ -38,10 +38,11 @@ use std::time::Duration;
 use aftercommit_core::driver::chain;
 use aftercommit_core::{BoxFuture, ConsumerName, StoreError};
 use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::dead_letters::StoredFailures;
 use aftercommit_inbox::driver::InboxAdmin;
 use aftercommit_inbox::driver::control::ConsumerControl;
-use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::letters::StoredFailures;
+use aftercommit_inbox::driver::dead_letters::FailureAdmin;
+use aftercommit_inbox::driver::failures::FailureStore;
 use aftercommit_outbox::driver::Backlog;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use parking_lot::Mutex;

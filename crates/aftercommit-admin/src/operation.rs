@@ -3,9 +3,9 @@
 use std::fmt::Debug;
 
 use aftercommit_core::FailureStorage;
+use aftercommit_inbox::dead_letters::{IfHandled, Query, State};
 use aftercommit_inbox::driver::audit::Change;
 use aftercommit_inbox::driver::control::facts::RecordedLoss;
-use aftercommit_inbox::letters::{IfHandled, Query, State};
 use aftercommit_outbox::admin::{OutboxFilter, Status};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use aftercommit_core::StoreError;
 use aftercommit_core::driver::{chain, inert};
+use aftercommit_inbox::dead_letters::{Bulk, Outcome};
 use aftercommit_inbox::driver::audit::{DiscardLog, Progress, Status};
 use aftercommit_inbox::driver::control::ConsumerControl;
-use aftercommit_inbox::driver::failures::admin::retry_conflicts;
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::{Bulk, Outcome};
+use aftercommit_inbox::driver::dead_letters::{Objection, retry_conflicts};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

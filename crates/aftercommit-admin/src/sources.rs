@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_inbox::driver::control::InstanceState;
+use aftercommit_inbox::driver::dead_letters::retry_conflicts;
 use aftercommit_inbox::driver::failures::Scope;
-use aftercommit_inbox::driver::failures::admin::retry_conflicts;
 use serde::Serialize;
 
 use crate::Admin;

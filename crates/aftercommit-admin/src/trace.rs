@@ -1,10 +1,10 @@
 //! Everything that the database records about one id.
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter};
-use aftercommit_inbox::driver::failures::admin::Detail;
-use aftercommit_inbox::letters::Query;
+use aftercommit_inbox::driver::dead_letters::Detail;
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter};
 
 use crate::Admin;

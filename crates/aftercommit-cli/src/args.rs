@@ -27,8 +27,8 @@ pub(crate) use connection::{ConnectionArgs, DatabaseArgs};
 pub(crate) use console::ConsoleArgs;
 pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{
-    ActionArgs, DeadLetterArgs, DlqArgs, DlqCommand, LettersArgs, LettersCommand, ListArgs, MoveArgs,
-    ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
+    ActionArgs, DeadLetterArgs, DlqArgs, DlqCommand, FilteredCommand, ListArgs, MoveArgs, ReplayArgs,
+    SelectionArgs, ShowArgs, StatsArgs, TransferArgs,
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use duration::{format_age, format_duration, parse_duration};

@@ -16,12 +16,12 @@ mod unread;
 use std::time::Duration;
 
 use aftercommit::core::{BrokerError, StoreError};
+use aftercommit::inbox::dead_letters::DeadLetterError;
 use aftercommit::inbox::driver::admin::Role;
-use aftercommit::inbox::letters::LettersError;
 use aftercommit_diagnostics::command::CommandError;
 
 use self::target::Target;
-use crate::args::{DlqCommand, LettersCommand};
+use crate::args::{DlqCommand, FilteredCommand};
 use crate::inbox::error::TABLES_ADVICE;
 use crate::interrupt::stoppable;
 
@@ -33,33 +33,33 @@ pub(crate) async fn run(command: DlqCommand) -> Result<u8, CommandError> {
     // Safe to abort at any point: at worst, a dead letter that was already replayed or imported remains queued.
     stoppable(ON_INTERRUPT, async |stop| {
         let command = match &command {
-            DlqCommand::Letters(command) => &**command,
+            DlqCommand::Filtered(command) => &**command,
             DlqCommand::Move(args) => return stored::move_messages(args, stop).await,
         };
         let target = &Target::new(command.letters(), role(command), stop).await?;
         match command {
-            LettersCommand::Stats(args) => stats::run(args, target).await,
-            LettersCommand::List(args) => inspect::list(args, target).await,
-            LettersCommand::Show(args) => inspect::show(args, target).await,
-            LettersCommand::Replay(args) => action::replay(args, target).await,
-            LettersCommand::Discard(args) => action::discard(args, target).await,
-            LettersCommand::Export(args) => transfer::export(args, target).await,
-            LettersCommand::Import(args) => transfer::import(args, target).await,
-            LettersCommand::DeadLetter(args) => stored::dead_letter(args, target).await,
+            FilteredCommand::Stats(args) => stats::run(args, target).await,
+            FilteredCommand::List(args) => inspect::list(args, target).await,
+            FilteredCommand::Show(args) => inspect::show(args, target).await,
+            FilteredCommand::Replay(args) => action::replay(args, target).await,
+            FilteredCommand::Discard(args) => action::discard(args, target).await,
+            FilteredCommand::Export(args) => transfer::export(args, target).await,
+            FilteredCommand::Import(args) => transfer::import(args, target).await,
+            FilteredCommand::DeadLetter(args) => stored::dead_letter(args, target).await,
         }
     })
     .await
 }
 
-const fn role(command: &LettersCommand) -> Role {
+const fn role(command: &FilteredCommand) -> Role {
     let changes = match command {
-        LettersCommand::Stats(_)
-        | LettersCommand::List(_)
-        | LettersCommand::Show(_)
-        | LettersCommand::Export(_) => false,
-        LettersCommand::Replay(args) => !args.action.dry_run,
-        LettersCommand::Discard(args) => !args.dry_run,
-        LettersCommand::Import(_) | LettersCommand::DeadLetter(_) => true,
+        FilteredCommand::Stats(_)
+        | FilteredCommand::List(_)
+        | FilteredCommand::Show(_)
+        | FilteredCommand::Export(_) => false,
+        FilteredCommand::Replay(args) => !args.action.dry_run,
+        FilteredCommand::Discard(args) => !args.dry_run,
+        FilteredCommand::Import(_) | FilteredCommand::DeadLetter(_) => true,
     };
     if changes { Role::Operator } else { Role::Reader }
 }
@@ -70,11 +70,11 @@ const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client,
     open transaction, then run the command again (a --wait above 60s waits longer)";
 const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";
 
-fn failed(error: LettersError) -> CommandError {
+fn failed(error: DeadLetterError) -> CommandError {
     let advice = match &error {
-        LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
-        LettersError::Store(error) if !error.is_retryable() => TABLES_ADVICE,
-        LettersError::Stalled { .. } => STALLED_ADVICE,
+        DeadLetterError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
+        DeadLetterError::Store(error) if !error.is_retryable() => TABLES_ADVICE,
+        DeadLetterError::Stalled { .. } => STALLED_ADVICE,
         _ => RETRY_ADVICE,
     };
     CommandError::new(error, Some(advice))

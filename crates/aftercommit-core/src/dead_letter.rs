@@ -107,17 +107,17 @@ impl Diagnostics {
     ///
     /// Body, key, native properties and other headers are copied exactly. Earlier diagnostics are replaced.
     #[must_use]
-    pub fn park(&self, message: &Message, to: Destination) -> Outgoing {
+    pub fn dead_letter(&self, message: &Message, to: Destination) -> Outgoing {
         let mut dead_letter = message.clone();
         remove_diagnostics(&mut dead_letter.headers);
         self.write(message, &mut dead_letter.headers);
         Outgoing::new(to, dead_letter)
     }
 
-    /// Like [`park`](Self::park), for a message that will be retried.
+    /// Like [`dead_letter`](Self::dead_letter), for a message that will be retried.
     #[must_use]
     pub fn mark(&self, message: &Message) -> Message {
-        self.park(message, Destination::default()).message
+        self.dead_letter(message, Destination::default()).message
     }
 
     fn write(&self, message: &Message, headers: &mut Headers) {
@@ -260,7 +260,7 @@ mod tests {
         message.headers.append("aftercommit-last-error", "from an earlier hop");
         message.headers.append("aftercommit-forged", "x");
         message.commands.append("x-death", "orders");
-        let dead_letter = diagnostics("broken\0json").park(&message, Destination::new("dead"));
+        let dead_letter = diagnostics("broken\0json").dead_letter(&message, Destination::new("dead"));
         let headers = &dead_letter.message.headers;
         assert_eq!(dead_letter.message.body, message.body);
         assert_eq!(dead_letter.message.key, message.key);
@@ -272,7 +272,7 @@ mod tests {
 
         let mut redelivered = dead_letter.message.clone();
         redelivered.origin.destination = "tier".to_owned();
-        let second = diagnostics("second").park(&redelivered, Destination::new("dead"));
+        let second = diagnostics("second").dead_letter(&redelivered, Destination::new("dead"));
         assert_eq!(second.message.headers.get(header::DESTINATION), headers.get(header::DESTINATION));
         assert_eq!(second.message.headers.len(), headers.len(), "headers must not grow with each hop");
     }
@@ -283,7 +283,7 @@ mod tests {
         let mut diagnostics = diagnostics("broken");
         let mut sizes = Vec::new();
         for _ in 0..3 {
-            let dead_letter = diagnostics.park(&message, Destination::new("dead")).message;
+            let dead_letter = diagnostics.dead_letter(&message, Destination::new("dead")).message;
             sizes.push(dead_letter.headers.len());
             diagnostics.detail = diagnostics.detail.less();
         }

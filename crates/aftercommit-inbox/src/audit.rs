@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 
 pub use discards::{DiscardLog, Discarded};
 
-use crate::failures::admin::serialize_time;
+use crate::dead_letters::stored::serialize_time;
 
 /// Selects entries. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

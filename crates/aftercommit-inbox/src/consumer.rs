@@ -23,7 +23,7 @@ use crate::rate_limit::RateLimit;
 use crate::retention::Retention;
 use crate::scheduler::breaker::Selection;
 use crate::settings::Settings;
-use crate::settle::parked::{OnDeadLetter, Parked};
+use crate::settle::dead_lettered::{DeadLettered, OnDeadLetter};
 use crate::store::InboxStore;
 use crate::store::erased::AnyStore;
 
@@ -395,7 +395,7 @@ impl<S: InboxStore> Consumer<S> {
     /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
     /// is stored, and must not block. A panic in it is caught and logged. A message that runs again and fails again is reported again.
     #[must_use]
-    pub fn on_dead_letter(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
+    pub fn on_dead_letter(mut self, callback: impl Fn(&DeadLettered) + Send + Sync + 'static) -> Self {
         self.on_dead_letter = Some(Arc::new(callback));
         self
     }

@@ -45,18 +45,10 @@ pub mod deployment {
 /// Retries and dead letters in the database.
 pub mod failures {
     pub use crate::failures::{
-        Attempt, BLOCKED_AFTER, Blockage, Blocker, DueRow, FailureAdmin, FailureSession, FailureStore, Gap,
-        KeyId, LeaseRequest, Leased, LeasedKey, Limits, MissingRoute, Pending, PendingReplay, Record, Scope,
-        Stamp, Totals, Transition, Trigger, Unfinished, cause, may_contain,
+        Attempt, BLOCKED_AFTER, Blockage, Blocker, DueRow, FailureSession, FailureStore, Gap, KeyId,
+        LeaseRequest, Leased, LeasedKey, Limits, MissingRoute, Pending, PendingReplay, Record, Scope, Stamp,
+        Totals, Transition, Trigger, Unfinished, cause, may_contain,
     };
-
-    /// Inspects, replays, discards, exports and imports stored messages.
-    pub mod admin {
-        pub use crate::failures::admin::{
-            Backlog, Cause, Cursor, Detail, HistoryItem, Imported, Matches, Page, Span, Stats, StatsBuilder,
-            retry_conflicts,
-        };
-    }
 }
 
 /// Handlers that are plain `async fn`s, with optional shared state.
@@ -76,13 +68,17 @@ pub mod lease {
     pub use crate::lease::verifying::{NoResponse, RECORD_WAIT};
 }
 
-/// Inspects, replays and discards a consumer's dead letters.
-pub mod letters {
-    pub use crate::letters::browsing::{Browsing, Seen};
-    pub use crate::letters::objection::Objection;
-    pub use crate::letters::reader::End;
-    pub use crate::letters::summary::{Incomplete, Summary};
-    pub use crate::letters::taking::{Replayed, Taken, Taking};
+/// Inspects, replays and discards dead letters.
+pub mod dead_letters {
+    pub use crate::dead_letters::browsing::{Browsing, Seen};
+    pub use crate::dead_letters::objection::Objection;
+    pub use crate::dead_letters::reader::End;
+    pub use crate::dead_letters::stored::{
+        Backlog, Cause, Cursor, Detail, FailureAdmin, HistoryItem, Imported, Matches, Page, Span, Stats,
+        StatsBuilder, retry_conflicts,
+    };
+    pub use crate::dead_letters::summary::{Incomplete, Summary};
+    pub use crate::dead_letters::taking::{Replayed, Taken, Taking};
 }
 
 /// Deletes old inbox records.

@@ -21,7 +21,7 @@ pub(crate) enum EvidenceKind {
     /// The inbox has a committed record of the id.
     Duplicate,
     /// The broker confirmed and routed a copy, published as a dead letter, to a retry tier, or to the consumer itself.
-    Parked(Receipt),
+    Published(Receipt),
     /// An operator discarded the dead letter.
     Discarded,
     /// The message is committed in the [failure table](crate::driver::failures), or has an inbox record.

@@ -9,7 +9,6 @@
 //! Every row belongs to a [key](KeyId). Instances lease keys instead of rows, which keeps a key's rows in order. The lease only
 //! distributes the work: the claim and the removal of the row make the effect happen once.
 
-pub(crate) mod admin;
 pub(crate) mod auto_replays;
 mod blockage;
 mod blocked_keys;
@@ -25,7 +24,6 @@ mod store;
 mod trigger;
 mod window;
 
-pub use admin::{FailureAdmin, Query, StoredFailures};
 pub use blockage::{BLOCKED_AFTER, Blockage, Blocker};
 pub use cause::{cause, may_contain};
 pub(crate) use delivery::{StoredRow, stored_rows};

@@ -23,11 +23,11 @@ pub mod name {
     /// Deliveries that were lost, for example in a reconnect, before they could be processed.
     pub const LOST: &str = "aftercommit_lost_deliveries_total";
     /// Messages handled under a generated id, and so without deduplication.
-    pub const MADE_UP: &str = "aftercommit_made_up_ids_total";
+    pub const GENERATED_IDS: &str = "aftercommit_made_up_ids_total";
     /// Dead-lettered messages by failure `class`.
-    pub const PARKED: &str = "aftercommit_parked_total";
+    pub const DEAD_LETTERED: &str = "aftercommit_parked_total";
     /// Unconfirmed publishes of a dead letter, or of a copy to a retry tier.
-    pub const NOT_PARKED: &str = "aftercommit_parking_failures_total";
+    pub const COPY_FAILURES: &str = "aftercommit_parking_failures_total";
     /// Settlements by `result`: staged, sent, confirmed, lost, failed.
     pub const SETTLED: &str = "aftercommit_settlements_total";
     /// Database errors by `fault`.
@@ -72,7 +72,7 @@ pub(crate) struct Metrics {
     outcomes: Vec<(Outcome, Counter)>,
     /// The values of `outcomes`, which a counter does not expose.
     pub(crate) counts: Counts,
-    parked: Vec<(FailureClass, Counter)>,
+    dead_lettered: Vec<(FailureClass, Counter)>,
     faults: Vec<(Fault, Counter)>,
     settled: Vec<(&'static str, Counter)>,
     /// The sum of `settled`.
@@ -126,14 +126,16 @@ impl Metrics {
         Arc::new(Self {
             outcomes: Outcome::ALL.map(|it| (it, labelled(name::MESSAGES, "outcome", it.as_str()))).to_vec(),
             counts: Counts::new(),
-            parked: classes.map(|it| (it, labelled(name::PARKED, "class", it.as_str()))).to_vec(),
+            dead_lettered: classes
+                .map(|it| (it, labelled(name::DEAD_LETTERED, "class", it.as_str())))
+                .to_vec(),
             faults: faults.map(|it| (it, labelled(name::FAULTS, "fault", it.as_str()))).to_vec(),
             settled: settled.map(|it| (it, labelled(name::SETTLED, "result", it))).to_vec(),
             settlements: AtomicU64::new(0),
             redelivered: counter!(name::REDELIVERED, &labels),
             lost: counter!(name::LOST, &labels),
-            generated_ids: counter!(name::MADE_UP, &labels),
-            copy_failed: counter!(name::NOT_PARKED, &labels),
+            generated_ids: counter!(name::GENERATED_IDS, &labels),
+            copy_failed: counter!(name::COPY_FAILURES, &labels),
             pauses: counter!(name::PAUSES, &labels),
             batch: histogram!(name::BATCH, &labels),
             seconds: histogram!(name::SECONDS, &labels),
@@ -183,9 +185,9 @@ impl Metrics {
         self.counts.increment(outcome);
     }
 
-    pub(crate) fn parked(&self, class: FailureClass) {
-        self.outcome(Outcome::Parked);
-        add(&self.parked, &class);
+    pub(crate) fn dead_lettered(&self, class: FailureClass) {
+        self.outcome(Outcome::DeadLettered);
+        add(&self.dead_lettered, &class);
     }
 
     pub(crate) fn fault(&self, fault: Fault) {

@@ -3,7 +3,7 @@
 //! This runs outside the lanes, so that no database connection waits for the broker.
 
 pub(crate) mod action;
-pub(crate) mod parked;
+pub(crate) mod dead_lettered;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::action::Action;
-use self::parked::OnDeadLetter;
+use self::dead_lettered::OnDeadLetter;
 use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::dispatch::Dispatch;
 use crate::environment;
@@ -194,7 +194,7 @@ impl Settler {
 
     async fn dead_letter(&self, delivery: Delivery, mut diagnostics: Diagnostics, id: Option<MessageId>) {
         let letter = |diagnostics: &Diagnostics, delivery: &Delivery| {
-            Some(diagnostics.park(&delivery.message, self.dead_letter.clone()))
+            Some(diagnostics.dead_letter(&delivery.message, self.dead_letter.clone()))
         };
         let Some((delivery, receipt)) =
             self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, None, letter).await
@@ -204,7 +204,9 @@ impl Settler {
         self.report_dead_letter(&diagnostics, &receipt.destination);
         // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
         // order, many originals would wait for the database, and could be redelivered and dead-lettered twice.
-        let Some(settled) = self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await else { return };
+        let Some(settled) = self.acknowledge(delivery, EvidenceKind::Published(receipt)).await else {
+            return;
+        };
         // A crash loses a staged acknowledgement. Two messages that crash would then keep giving each other new starts.
         let keeps_starts = settled == Settled::Staged && diagnostics.class == FailureClass::Crash;
         if let Some(id) = id.filter(|_| !keeps_starts) {
@@ -214,9 +216,9 @@ impl Settler {
 
     /// Counts a dead letter, and calls the application's callback.
     pub(crate) fn report_dead_letter(&self, diagnostics: &Diagnostics, destination: &Destination) {
-        self.deps.metrics.parked(diagnostics.class);
+        self.deps.metrics.dead_lettered(diagnostics.class);
         if let Some(on_dead_letter) = &self.deps.on_dead_letter {
-            parked::notify(on_dead_letter, diagnostics, destination);
+            dead_lettered::notify(on_dead_letter, diagnostics, destination);
         }
     }
 
@@ -229,7 +231,7 @@ impl Settler {
             self.publish(delivery, &mut diagnostics, &self.tier_gate, Some(delay), copy).await
         {
             self.deps.metrics.outcome(Outcome::Retried);
-            self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await;
+            self.acknowledge(delivery, EvidenceKind::Published(receipt)).await;
         }
     }
 

@@ -17,8 +17,9 @@ use time::OffsetDateTime;
 
 pub use self::into_inbox::IntoInbox;
 use crate::control::ConsumerControl;
+use crate::dead_letters::stored::FailureAdmin;
 pub use crate::failures::record::Failures;
-use crate::failures::{FailureAdmin, FailureSession, FailureStore};
+use crate::failures::{FailureSession, FailureStore};
 use crate::retention::RetentionStore;
 
 /// Returns the id of the message that a session handles next, if one is waiting. See [`Session::commit_and_claim`].
@@ -149,7 +150,7 @@ pub trait InboxStore: RetentionStore {
     /// Returns the store of [failures in the database](crate::driver::failures).
     fn failure_store(&self) -> Arc<dyn FailureStore>;
 
-    /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures).
+    /// Returns the calls behind [`StoredFailures`](crate::dead_letters::stored::StoredFailures).
     fn failure_admin(&self) -> Arc<dyn FailureAdmin>;
 
     /// Returns the store of [pauses, instances](crate::control) and the other records for operators.

@@ -1,7 +1,7 @@
 //! Configures a relay.
 
-mod broker_move;
 mod broker_probe;
+mod handover_check;
 pub(crate) mod health;
 mod heartbeat;
 mod maintenance;

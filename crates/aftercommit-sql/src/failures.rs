@@ -22,11 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{
     Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
     Unfinished,
 };
-use aftercommit_inbox::letters::State;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 

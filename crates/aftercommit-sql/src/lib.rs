@@ -96,6 +96,8 @@ mod outbox_routes;
 #[cfg(feature = "_database")]
 mod outbox_row;
 mod outbox_sql;
+#[cfg(feature = "pgqueue")]
+pub mod pgqueue;
 #[cfg(feature = "_database")]
 mod progress;
 #[cfg(feature = "_database")]
@@ -131,8 +133,6 @@ mod verifying;
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
 #[cfg(feature = "sqlx-mysql")]
 pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions};
-#[cfg(feature = "pgqueue")]
-pub use dialect::postgres::pgqueue;
 #[cfg(feature = "sqlx-postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions};
 #[cfg(feature = "sqlx-sqlite")]

@@ -41,10 +41,7 @@ impl FileQueue {
         let jumped = self.file.read(move |conn| Box::pin(starts_in_future(conn, queue))).await?;
         if jumped {
             let reset = self.file.write(ResetClock { queue }).await?;
-            tracing::warn!(
-                mended = reset,
-                "the system clock jumped back; restarted the affected leases and delays"
-            );
+            tracing::warn!(reset, "the system clock jumped back; restarted the affected leases and delays");
         }
         Ok(())
     }

@@ -25,11 +25,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Destination, EventType, Message};
+use aftercommit_inbox::dead_letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::driver::failures::Scope;
 use aftercommit_inbox::driver::test_mode;
 #[doc(inline)]
 pub use aftercommit_inbox::driver::test_mode::Outcome;
-use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::{InboxStore, json};
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::driver::HasOutbox;

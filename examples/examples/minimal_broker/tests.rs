@@ -16,7 +16,7 @@ async fn service_skips_a_duplicate_and_stores_a_retry_and_a_dead_letter() -> any
     place_orders(&store, &broker).await?;
 
     let counts = handle.counts().unwrap();
-    let outcomes = [Outcome::Applied, Outcome::Duplicate, Outcome::Parked];
+    let outcomes = [Outcome::Applied, Outcome::Duplicate, Outcome::DeadLettered];
     let handled = async {
         while outcomes.map(|outcome| counts.get(outcome)) != [2, 1, 1] {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::admin::InboxEntry;
-use aftercommit_inbox::letters::State;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use time::OffsetDateTime;
 use tokio::time::Instant;

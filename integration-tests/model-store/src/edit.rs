@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 
 use crate::engine::Engine;
 use crate::error::Executed;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::audit::{AuditEntry, Discarded};
 use aftercommit_inbox::driver::control::facts::RecordedLoss;
 use aftercommit_inbox::driver::control::{Activity, Instance, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use aftercommit_inbox::driver::failures::{KeyId, Trigger};
-use aftercommit_inbox::letters::State;
 use aftercommit_inbox::retention::MAX_AGE;
 use time::OffsetDateTime;
 

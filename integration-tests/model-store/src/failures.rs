@@ -23,11 +23,11 @@ mod selection;
 mod triggers;
 
 use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{
     Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
     Unfinished,
 };
-use aftercommit_inbox::letters::State;
 use async_trait::async_trait;
 
 pub(crate) use self::blockage::blockages;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass, MessageId};
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::dead_letters::State;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{KeyId, Scope, Trigger};
-use aftercommit_inbox::letters::State;
 use bytes::Bytes;
 use time::OffsetDateTime;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{FailureClass, Settled};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_memory::driver::{Distribution, QueueKind};
 
 use crate::history::{Call, Event, Kind, Step};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, Settled};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_memory::driver::QueueKind;
 
 use crate::scenario::faults::Fault;

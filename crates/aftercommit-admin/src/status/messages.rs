@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use aftercommit_core::Subscription;
 use aftercommit_core::driver::facts::{Loss, LossKind};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::control::InstanceState;
 use aftercommit_inbox::driver::control::facts::{RecordedLoss, StoredBacklog};
 use aftercommit_inbox::driver::deployment::Stage;
 use aftercommit_inbox::driver::failures::BLOCKED_AFTER;
-use aftercommit_inbox::letters::State;
 use time::OffsetDateTime;
 
 use super::{Backlogs, Finding, Kind, Reports, blocked};

@@ -2,13 +2,13 @@ use std::time::Duration;
 
 use aftercommit_core::FailureStorage;
 use aftercommit_core::driver::facts::{Condition, ConditionKind, Loss};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::control::facts::{
     KnownRelay, KnownSource, RecordedLoss, StoredBacklog, Unreadable,
 };
 use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use aftercommit_inbox::driver::failures::Blockage;
-use aftercommit_inbox::letters::State;
 use time::OffsetDateTime;
 
 use super::*;

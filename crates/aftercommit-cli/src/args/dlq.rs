@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit::FailureClass;
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::driver::failures::admin::Cursor;
-use aftercommit::inbox::letters::{DeadLetterFilter, State};
+use aftercommit::inbox::dead_letters::{DeadLetterFilter, State};
+use aftercommit::inbox::driver::dead_letters::Cursor;
 use aftercommit_diagnostics::command::CommandError;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};
@@ -35,7 +35,7 @@ pub(crate) struct DlqArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
     #[command(flatten)]
-    Letters(Box<LettersCommand>),
+    Filtered(Box<FilteredCommand>),
     /// Move all stored messages of a source that was renamed or retired to another source of their consumer
     #[command(after_help = MOVE_EXAMPLES)]
     Move(Box<MoveArgs>),
@@ -43,7 +43,7 @@ pub(crate) enum DlqCommand {
 
 /// The commands that select messages with a filter.
 #[derive(Debug, Subcommand)]
-pub(crate) enum LettersCommand {
+pub(crate) enum FilteredCommand {
     /// Count dead letters by cause, and the messages that wait in the database
     #[command(after_help = STATS_EXAMPLES)]
     Stats(StatsArgs),
@@ -106,8 +106,8 @@ const MOVE_EXAMPLES: &str = "\
 Examples:
   aftercommit dlq move --database sqlite:billing.db --consumer billing --source orders --to orders-v2";
 
-impl LettersCommand {
-    pub(crate) const fn letters(&self) -> &LettersArgs {
+impl FilteredCommand {
+    pub(crate) const fn letters(&self) -> &SelectionArgs {
         match self {
             Self::Stats(args) => &args.letters,
             Self::Export(args) | Self::Import(args) => &args.letters,
@@ -123,14 +123,14 @@ impl LettersCommand {
 impl DlqCommand {
     pub(super) const fn json(&self) -> bool {
         match self {
-            Self::Letters(command) => command.letters().json,
+            Self::Filtered(command) => command.letters().json,
             Self::Move(args) => args.json,
         }
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
         match self {
-            Self::Letters(command) => {
+            Self::Filtered(command) => {
                 command.letters().connection.notes_with_broker(command.letters().broker.as_deref())
             }
             Self::Move(args) => args.connection.notes(),
@@ -142,7 +142,7 @@ impl DlqCommand {
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("database", |arg| arg.help("The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE`. For dead letters at a \
     broker, it has the audit log, and `replay` uses it to skip messages that were already handled [env: AFTERCOMMIT_DATABASE_URL]")))]
-pub(crate) struct LettersArgs {
+pub(crate) struct SelectionArgs {
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     /// Broker URL, such as `amqp://host:5672` or `sqlqueue:FILE` [env: AFTERCOMMIT_BROKER_URL]
@@ -223,7 +223,7 @@ impl From<Class> for FailureClass {
     }
 }
 
-impl LettersArgs {
+impl SelectionArgs {
     /// Whether the filter names one dead letter, whose absence is then a failure.
     pub(crate) const fn selects_one(&self) -> bool {
         self.id.is_some() || self.position.is_some()
@@ -262,7 +262,7 @@ impl LettersArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Maximum number of dead letters to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) limit: usize,
@@ -274,7 +274,7 @@ pub(crate) struct ListArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShowArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Write only the raw body to stdout
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
@@ -284,7 +284,7 @@ pub(crate) struct ShowArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ActionArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Select all dead letters; required if no filter is given
     #[arg(long)]
     all: bool,
@@ -340,7 +340,7 @@ pub(crate) struct ReplayArgs {
 #[command(mut_arg("state", |state| state.default_value("retrying").hide(true)))]
 pub(crate) struct DeadLetterArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Select all retrying messages; required if no filter is given
     #[arg(long)]
     pub(crate) all: bool,
@@ -369,7 +369,7 @@ pub(crate) struct MoveArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatsArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Maximum number of causes to list
     #[arg(long, value_name = "N", default_value = "100")]
     pub(crate) limit: NonZeroUsize,
@@ -379,7 +379,7 @@ pub(crate) struct StatsArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
-    pub(crate) letters: LettersArgs,
+    pub(crate) letters: SelectionArgs,
     /// Maximum number of dead letters to process
     #[arg(long, value_name = "N")]
     limit: Option<usize>,

@@ -31,7 +31,7 @@ pub(super) fn summary(counts: &[Counts], effects: &Effects) -> String {
         "applied {applied}, duplicates {}, retried {}, dead-lettered {}",
         total(counts, Outcome::Duplicate),
         total(counts, Outcome::Retried),
-        total(counts, Outcome::Parked)
+        total(counts, Outcome::DeadLettered)
     );
     for (name, count) in [("changed no row", no_rows), ("unmatched", unmatched)] {
         if count > 0 {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use aftercommit::admin::driver::{Recording, UnreadSource};
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::driver::letters::{End, Incomplete, Summary};
-use aftercommit::inbox::letters::{
-    Bulk, DeadLetterFilter, IfHandled, Letter, Outcome, Query, StoredFailures,
+use aftercommit::inbox::dead_letters::{
+    Bulk, DeadLetter, DeadLetterFilter, IfHandled, Outcome, Query, StoredFailures,
 };
+use aftercommit::inbox::driver::dead_letters::{End, Incomplete, Summary};
 use aftercommit_diagnostics::command::CommandError;
 
 use super::report::{Action, Report};
@@ -145,7 +145,7 @@ impl Job<'_> {
         &self,
         filter: &DeadLetterFilter,
         bulk: Bulk,
-        progress: impl FnMut(&Letter, Outcome, &Summary),
+        progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Result<Summary, Incomplete>, CommandError> {
         let (target, is_replay) = (self.target, self.action != Action::Discard);
         // Validates both URLs before connecting to either.
@@ -228,8 +228,8 @@ fn is_selected(unread: &UnreadSource, query: &Query) -> bool {
 /// Also reports each outcome to the audit log.
 fn counting(
     recording: &Recording,
-    mut progress: impl FnMut(&Letter, Outcome, &Summary),
-) -> impl FnMut(&Letter, Outcome, &Summary) {
+    mut progress: impl FnMut(&DeadLetter, Outcome, &Summary),
+) -> impl FnMut(&DeadLetter, Outcome, &Summary) {
     move |letter, outcome, summary| {
         recording.count(&outcome);
         progress(letter, outcome, summary);

@@ -1,11 +1,11 @@
 //! Describes why a scan of dead letters ended.
 
-use aftercommit::inbox::driver::letters::End;
+use aftercommit::inbox::driver::dead_letters::End;
 use serde_json::{Value, json};
 
 use super::NOT_FOUND;
 use super::target::Target;
-use crate::args::{LettersArgs, format_duration};
+use crate::args::{SelectionArgs, format_duration};
 
 #[derive(Clone, Copy)]
 pub(super) struct Scan {
@@ -39,7 +39,7 @@ impl Scan {
         }
     }
 
-    pub(super) fn reason(self, args: &LettersArgs) -> String {
+    pub(super) fn reason(self, args: &SelectionArgs) -> String {
         match self.end {
             Some(End::Silence) if self.complete => format!(
                 "no more arrived within {} (--wait), and the broker has no others",

@@ -1,14 +1,14 @@
 //! Formats dead letters as a table or a list of fields.
 
 use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
-use aftercommit::inbox::driver::failures::admin::{Detail, HistoryItem};
-use aftercommit::inbox::letters::{FailureEntry, Letter};
+use aftercommit::inbox::dead_letters::{DeadLetter, FailureEntry};
+use aftercommit::inbox::driver::dead_letters::{Detail, HistoryItem};
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
 
 const HEAD: [&str; 6] = ["ID", "TYPE", "CLASS", "ATTEMPTS", "LAST FAILED", "ERROR"];
 
-pub(super) fn id(letter: &Letter) -> String {
+pub(super) fn id(letter: &DeadLetter) -> String {
     letter.message_id.as_ref().map_or_else(|| "-".to_owned(), |id| readable(id.as_str(), MAX_FIELD))
 }
 

@@ -1,7 +1,7 @@
 //! Attaches the consumer's inbox to its dead letters at a broker.
 
 use aftercommit::inbox::InboxStore;
-use aftercommit::inbox::letters::DeadLetters;
+use aftercommit::inbox::dead_letters::DeadLetters;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::failed;

@@ -3,8 +3,8 @@
 use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
 use aftercommit::core::driver::dead_letter::HEADER_PREFIX;
-use aftercommit::inbox::driver::failures::admin::Detail;
-use aftercommit::inbox::letters::{DeadLetterFilter, StoredFailures};
+use aftercommit::inbox::dead_letters::{DeadLetterFilter, StoredFailures};
+use aftercommit::inbox::driver::dead_letters::Detail;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 

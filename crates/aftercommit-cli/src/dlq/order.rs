@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit::inbox::driver::letters::Objection;
-use aftercommit::inbox::letters::Letter;
+use aftercommit::inbox::dead_letters::DeadLetter;
+use aftercommit::inbox::driver::dead_letters::Objection;
 
 use crate::output;
 
@@ -17,7 +17,7 @@ pub(super) struct Order {
 
 impl Order {
     /// Counts a replayed dead letter, and returns whether it was overtaken, if that is known.
-    pub(super) fn count(&mut self, letter: &Letter) -> Option<bool> {
+    pub(super) fn count(&mut self, letter: &DeadLetter) -> Option<bool> {
         let objection = match &self.rows {
             Some(rows) => letter.position.as_ref().and_then(|row| rows.get(&row.parse().ok()?).copied()),
             None => letter.ordering_key.as_ref().map(|_| Objection::MaybeOvertaken),

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use aftercommit::admin::driver::UnreadSource;
-use aftercommit::inbox::driver::letters::{End, Objection, Summary};
-use aftercommit::inbox::letters::{IfHandled, Letter, Outcome};
+use aftercommit::inbox::dead_letters::{DeadLetter, IfHandled, Outcome};
+use aftercommit::inbox::driver::dead_letters::{End, Objection, Summary};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn record(&mut self, letter: &Letter, outcome: Outcome, summary: &Summary) {
+    pub(super) fn record(&mut self, letter: &DeadLetter, outcome: Outcome, summary: &Summary) {
         match outcome {
             Outcome::Replayed => self.replayed(letter),
             Outcome::Discarded if !self.args.dry_run => {}
@@ -88,7 +88,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn replayed(&mut self, letter: &Letter) {
+    fn replayed(&mut self, letter: &DeadLetter) {
         let is_overtaken = self.order.count(letter);
         let order = match is_overtaken {
             Some(true) => " after a newer message of its key:",
@@ -105,7 +105,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn line(&mut self, letter: &Letter, why: Value, text: &str) {
+    fn line(&mut self, letter: &DeadLetter, why: Value, text: &str) {
         if !self.args.letters.json {
             return output::out(format!("{text} {}", label(letter)));
         }
@@ -201,7 +201,7 @@ const fn advice(objection: Objection) -> &'static str {
     }
 }
 
-fn label(letter: &Letter) -> String {
+fn label(letter: &DeadLetter) -> String {
     let event_type = letter.event_type.as_deref().unwrap_or("-");
     format!("{} ({event_type})", super::format::id(letter))
 }

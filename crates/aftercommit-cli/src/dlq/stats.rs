@@ -1,7 +1,7 @@
 //! `dlq stats`.
 
 use aftercommit::core::driver::dead_letter::readable;
-use aftercommit::inbox::driver::failures::admin::{Backlog, Cause, Stats, StatsBuilder};
+use aftercommit::inbox::driver::dead_letters::{Backlog, Cause, Stats, StatsBuilder};
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::json;
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use aftercommit::admin::Admin;
 use aftercommit::core::FailureStorage;
+use aftercommit::inbox::dead_letters::{DeadLetterFilter, DeadLetters, Query, State};
 use aftercommit::inbox::driver::admin::Role;
 use aftercommit::inbox::driver::deployment::Deployment;
-use aftercommit::inbox::letters::{DeadLetterFilter, DeadLetters, Query, State};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::LettersArgs;
+use crate::args::SelectionArgs;
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
@@ -21,7 +21,7 @@ pub(super) const LABEL: DatabaseLabel =
     DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
 
 pub(super) struct Target<'a> {
-    pub(super) args: &'a LettersArgs,
+    pub(super) args: &'a SelectionArgs,
     pub(super) stop: &'a CancellationToken,
     pub(super) is_database: bool,
     /// What the command needs in the database.
@@ -33,7 +33,7 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) async fn new(
-        args: &'a LettersArgs,
+        args: &'a SelectionArgs,
         role: Role,
         stop: &'a CancellationToken,
     ) -> Result<Self, CommandError> {

@@ -5,8 +5,7 @@ use std::pin::pin;
 use std::time::Instant;
 
 use aftercommit::admin::Operation;
-use aftercommit::inbox::driver::failures::admin::{Detail, Imported};
-use aftercommit::inbox::driver::letters::End;
+use aftercommit::inbox::driver::dead_letters::{Detail, End, Imported};
 use aftercommit_diagnostics::command::CommandError;
 use futures_util::TryStreamExt as _;
 use serde_json::json;

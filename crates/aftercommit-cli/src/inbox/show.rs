@@ -1,9 +1,9 @@
 //! `inbox show`.
 
 use aftercommit::admin::Admin;
+use aftercommit::inbox::dead_letters;
 use aftercommit::inbox::driver::admin::{InboxEntry, State};
-use aftercommit::inbox::driver::failures::admin::Detail;
-use aftercommit::inbox::letters;
+use aftercommit::inbox::driver::dead_letters::Detail;
 use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -98,9 +98,9 @@ fn details((entry, rows): &(InboxEntry, Vec<Detail>)) -> String {
 
 fn row_fields(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = (&'static str, String)> {
     let meaning = match entry.state {
-        letters::State::Dead => "a dead letter, until it is replayed or discarded (`aftercommit dlq`)",
-        letters::State::Retrying => "it runs again when it is due",
-        letters::State::Early => "it waits for an earlier event of its aggregate",
+        dead_letters::State::Dead => "a dead letter, until it is replayed or discarded (`aftercommit dlq`)",
+        dead_letters::State::Retrying => "it runs again when it is due",
+        dead_letters::State::Early => "it waits for an earlier event of its aggregate",
         _ => "it runs after the earlier messages of its key",
     };
     let fields = [
@@ -123,7 +123,7 @@ fn object((entry, rows): &(InboxEntry, Vec<Detail>)) -> Value {
     let mut object = entries::object(entry);
     object["stored"] = rows.iter().map(row).collect();
     if !rows.is_empty() {
-        object["deadLettered"] = rows.iter().any(|row| row.entry.state == letters::State::Dead).into();
+        object["deadLettered"] = rows.iter().any(|row| row.entry.state == dead_letters::State::Dead).into();
     }
     object
 }

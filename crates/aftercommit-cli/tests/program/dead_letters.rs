@@ -61,7 +61,7 @@ impl Fixture {
         diagnostics.message_id = message.id.as_deref().map(|id| String::from_utf8_lossy(id).into_owned());
         let now = Some(SystemTime::now().into());
         (diagnostics.first_failed_at, diagnostics.last_failed_at) = (now, now);
-        self.publish(diagnostics.park(message, self.broker.dead_letter(&self.billing)));
+        self.publish(diagnostics.dead_letter(message, self.broker.dead_letter(&self.billing)));
     }
 
     fn publish(&self, message: Outgoing) {

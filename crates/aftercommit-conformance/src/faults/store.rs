@@ -13,7 +13,8 @@ use async_trait::async_trait;
 use aftercommit_core::{ConsumerName, Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::control::ConsumerControl;
-use aftercommit_inbox::driver::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::driver::dead_letters::FailureAdmin;
+use aftercommit_inbox::driver::failures::FailureStore;
 use aftercommit_inbox::driver::store::SharedState;
 
 use super::script::Script;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Message, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, DeadLetters, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, DeadLetters, Query, StoredFailures};
 use tokio::time::Instant;
 
 use super::context::{TestContext, TestResult, ensure};

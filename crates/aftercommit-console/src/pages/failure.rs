@@ -1,8 +1,8 @@
 //! One dead letter or waiting message.
 
-use aftercommit_inbox::driver::failures::admin::{Detail, HistoryItem};
+use aftercommit_inbox::dead_letters::Query;
+use aftercommit_inbox::driver::dead_letters::{Detail, HistoryItem};
 use aftercommit_inbox::driver::failures::cause;
-use aftercommit_inbox::letters::Query;
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;

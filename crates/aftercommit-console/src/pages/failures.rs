@@ -1,8 +1,8 @@
 //! The list of dead letters, retries or waiting messages, and their causes.
 
 use aftercommit_core::{FailureClass, StoreError};
-use aftercommit_inbox::driver::failures::admin::{Backlog, Cause, Cursor, Page, Stats};
-use aftercommit_inbox::letters::{Query, State, StoredFailures};
+use aftercommit_inbox::dead_letters::{Query, State, StoredFailures};
+use aftercommit_inbox::driver::dead_letters::{Backlog, Cause, Cursor, Page, Stats};
 use askama::Template;
 use serde::Deserialize;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
-use aftercommit_inbox::letters::{FailureEntry, Query};
+use aftercommit_inbox::dead_letters::{FailureEntry, Query};
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};

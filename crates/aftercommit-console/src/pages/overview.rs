@@ -5,8 +5,8 @@ use std::time::Duration;
 use aftercommit_admin::driver::ConsumerReport;
 use aftercommit_admin::status::{Finding, Kind, Severity, Status};
 use aftercommit_core::driver::facts::ConditionKind;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::control::facts::{Backlogs, EventBacklog, KnownRelay, StoredBacklog};
-use aftercommit_inbox::letters::State;
 use askama::Template;
 
 use super::chart::Chart;

@@ -1,10 +1,10 @@
 //! One id's timeline through the outbox, the attempts, the inbox and the dead letters.
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::admin::{self as inbox, InboxEntry};
 use aftercommit_inbox::driver::audit;
-use aftercommit_inbox::driver::failures::admin::Detail;
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::driver::dead_letters::Detail;
 use aftercommit_outbox::admin::{OutboxEntry, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};

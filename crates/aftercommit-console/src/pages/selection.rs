@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::FailureClass;
-use aftercommit_inbox::letters::{Query, State};
+use aftercommit_inbox::dead_letters::{Query, State};
 use serde::{Deserialize, Serialize};
 
 use super::{Badge, Tone, given};

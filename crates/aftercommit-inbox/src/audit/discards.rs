@@ -9,8 +9,8 @@ use aftercommit_core::{Fault, StoreError};
 use serde::Serialize;
 
 use crate::control::ConsumerControl;
-use crate::failures::admin::retry_conflicts;
-use crate::letters::Letter;
+use crate::dead_letters::DeadLetter;
+use crate::dead_letters::stored::retry_conflicts;
 
 /// A message or outbox event that a change discarded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -35,7 +35,7 @@ impl Discarded {
         Self { message_id: Some(id.to_owned()), ..Self::default() }
     }
 
-    pub(crate) fn letter(letter: &Letter) -> Self {
+    pub(crate) fn letter(letter: &DeadLetter) -> Self {
         let origin = letter.origin.as_ref().map(|origin| match &origin.position {
             Some(position) => format!("{} at {position}", origin.destination),
             None => origin.destination.clone(),

@@ -60,7 +60,7 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Orders messages by what `key_of` returns, instead of by [`Message::key`]. A message for which it returns `None` or panics
-    /// keeps its own key. The handler always gets the message's own. A dead letter [records](crate::letters::Letter::ordering_key)
+    /// keeps its own key. The handler always gets the message's own. A dead letter [records](crate::dead_letters::DeadLetter::ordering_key)
     /// both, so that its replay keeps this order.
     ///
     /// The broker does not know this key, so across instances the order holds only within a queue or partition.

@@ -9,8 +9,8 @@ use aftercommit_core::{
 
 use super::Deployment;
 use super::replacement::predecessors;
+use crate::dead_letters::stored::retry_conflicts;
 use crate::error::ConsumerError;
-use crate::failures::admin::retry_conflicts;
 use crate::store::InboxStore;
 use crate::store::erased::AnyStore;
 

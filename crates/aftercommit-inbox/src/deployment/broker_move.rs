@@ -17,9 +17,9 @@ use super::Deployment;
 use super::replacement::{Replacement, replaced_queues};
 use crate::Running;
 use crate::control::{ConsumerControl, InstanceState};
+use crate::dead_letters::stored::FailureAdmin;
 use crate::error::ConsumerError;
 use crate::failures::Scope;
-use crate::failures::admin::FailureAdmin;
 use crate::retention::RetentionStore;
 use crate::store::InboxStore;
 

@@ -13,8 +13,8 @@ use super::replacement::replaced_queues;
 use super::{Deployment, Queues, Stage, changes};
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
+use crate::dead_letters::stored::retry_conflicts;
 use crate::error::ConsumerError;
-use crate::failures::admin::retry_conflicts;
 use crate::settings::Settings;
 
 /// The records of one call of [`Consumer::start_all`](crate::Consumer::start_all).

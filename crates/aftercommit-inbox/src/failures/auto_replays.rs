@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use super::poller::MAX_LEASE;
 use super::{
-    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State, StoredFailures, Trigger,
-    Unfinished,
+    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State, Trigger, Unfinished,
 };
 use crate::control::ConsumerControl;
+use crate::dead_letters::stored::StoredFailures;
 
 /// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
 const MAX_PROVISIONAL: usize = 1000;

@@ -62,7 +62,8 @@ impl Maintenance {
     async fn report_activity(&self, reported: &mut ReportedActivity) {
         let counts = self.metrics.counts.clone();
         let [applied, rejected, retried, dead] =
-            [Outcome::Applied, Outcome::Rejected, Outcome::Retried, Outcome::Parked].map(|it| counts.get(it));
+            [Outcome::Applied, Outcome::Rejected, Outcome::Retried, Outcome::DeadLettered]
+                .map(|it| counts.get(it));
         let totals = [applied + rejected, retried, dead];
         if totals == reported.totals && Instant::now() < reported.due {
             return;

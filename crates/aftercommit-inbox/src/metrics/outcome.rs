@@ -18,13 +18,13 @@ pub enum Outcome {
     /// Rejected by a business rule; it is committed and acknowledged.
     Rejected,
     /// Dead-lettered; it is acknowledged once the dead letter is stored.
-    Parked,
+    DeadLettered,
 }
 
 impl Outcome {
     /// Every outcome.
     pub const ALL: [Self; 6] =
-        [Self::Applied, Self::Duplicate, Self::InFlight, Self::Retried, Self::Rejected, Self::Parked];
+        [Self::Applied, Self::Duplicate, Self::InFlight, Self::Retried, Self::Rejected, Self::DeadLettered];
 
     /// The outcome's name, as used in the `outcome` label.
     #[must_use]
@@ -35,7 +35,7 @@ impl Outcome {
             Self::InFlight => "in_flight",
             Self::Retried => "retried",
             Self::Rejected => "rejected",
-            Self::Parked => "parked",
+            Self::DeadLettered => "parked",
         }
     }
 }

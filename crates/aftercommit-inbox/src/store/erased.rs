@@ -11,8 +11,9 @@ use time::OffsetDateTime;
 
 use super::{Counters, Failures, InboxStore, NextClaim, Session, SharedState};
 use crate::control::ConsumerControl;
+use crate::dead_letters::stored::FailureAdmin;
 use crate::erase::Erased;
-use crate::failures::{FailureAdmin, FailureSession, FailureStore};
+use crate::failures::{FailureSession, FailureStore};
 use crate::retention::RetentionStore;
 
 pub(crate) type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;

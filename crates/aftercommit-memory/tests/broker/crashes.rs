@@ -47,7 +47,7 @@ async fn consume(broker: &dyn Broker, server: &MemoryBroker, applied: &Applied) 
             if id == POISON_ID {
                 let consumer = subscription().consumer;
                 let dead_letter = Diagnostics::new(consumer, FailureClass::Poison, "bad")
-                    .park(&delivery.message, broker.dead_letter(&subscription()));
+                    .dead_letter(&delivery.message, broker.dead_letter(&subscription()));
                 publisher.publish(dead_letter).await.ok()?;
             } else {
                 applied.lock().unwrap().insert(id);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{Broker, FailureClass, PublishError, Redelivered, Redelivery, SettleError};
-use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
 use aftercommit_memory::driver::{Activity, Change, Distribution, Loss, QueueKind};
 
 use crate::support::{MODES, ack, broker, id, join, message, order, publish, receive, subscription};
@@ -85,7 +85,7 @@ async fn replay_delivers_the_selected_dead_letters_and_keeps_the_others() {
         let mut diagnostics = Diagnostics::new(subscription().consumer, FailureClass::Poison, "bad");
         let dead_letter = |id: &str| {
             diagnostics.message_id = Some(id.to_owned());
-            diagnostics.park(&message(id), broker.dead_letter(&subscription()))
+            diagnostics.dead_letter(&message(id), broker.dead_letter(&subscription()))
         };
         publish(&broker, ["z1", "a1", "z2", "a2"].map(dead_letter)).await;
         let dead_letters = DeadLetters::new(Arc::new(broker.connect()), subscription());

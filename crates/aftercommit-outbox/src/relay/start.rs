@@ -48,7 +48,7 @@ pub(super) fn spawn(
         let prefix = &settings.topic_prefix;
         let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
         let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
-        super::broker_move::check(&*store, &target, previous_broker.as_deref()).await?;
+        super::handover_check::check(&*store, &target, previous_broker.as_deref()).await?;
         let mut others = OtherRelays::default();
         others.compare(&*store, &target).await;
         let metrics = Metrics::new(store.product(), broker.product());

@@ -217,7 +217,7 @@ async fn headers_that_fill_a_frame_are_retried_and_dead_lettered_intact() {
     let retried = take_one(&mut source).await;
     let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
     publisher
-        .publish(diagnostics.park(&retried.message, queue.broker.dead_letter(&queue.subscription)))
+        .publish(diagnostics.dead_letter(&retried.message, queue.broker.dead_letter(&queue.subscription)))
         .await
         .unwrap();
     let dead_letter = take_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;

@@ -293,7 +293,7 @@ async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     let delivery = take_one(&mut source).await;
     let original = preserved_fields(&delivery);
     let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
-    let copy = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
+    let copy = diagnostics.dead_letter(&delivery.message, queue.broker.dead_letter(&queue.subscription));
     publisher.publish(copy).await.unwrap();
     ack(delivery).await.unwrap();
     assert_no_delivery(&mut source).await;

@@ -148,7 +148,7 @@ impl Feed {
         let position = received.message.origin.position.as_deref();
         tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
         let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
-        Some(diagnostics.park(&received.message, topology::dead_letter(subscription)))
+        Some(diagnostics.dead_letter(&received.message, topology::dead_letter(subscription)))
     }
 }
 

@@ -11,7 +11,7 @@ macro_rules! shared_stores {
             Arc::new($crate::failures::FailureTables::new(Box::new(self.clone())))
         }
 
-        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::driver::failures::FailureAdmin> {
+        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::driver::dead_letters::FailureAdmin> {
             Arc::new($crate::failures::admin::Admin(Box::new(self.clone())))
         }
 

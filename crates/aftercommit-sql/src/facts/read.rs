@@ -5,11 +5,11 @@ use std::time::Duration;
 use aftercommit_core::driver::chain;
 use aftercommit_core::driver::facts::{Loss, LossKind};
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::control::facts::Side::{self, Inbox, Outbox};
 use aftercommit_inbox::driver::control::facts::{
     Backlogs, KnownRelay, KnownSource, Read, RecordedLoss, Reports, StoredBacklog, Unreadable,
 };
-use aftercommit_inbox::letters::State;
 use time::OffsetDateTime;
 
 use super::{conditions, is_running};

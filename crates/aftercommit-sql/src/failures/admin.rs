@@ -12,10 +12,11 @@ mod stats;
 use std::collections::{BTreeMap, HashMap};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::driver::failures::admin::{Backlog, Cursor, Detail, Matches, Span, Stats};
-use aftercommit_inbox::driver::failures::{FailureAdmin, Record, Scope};
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::{FailureEntry, Letter, Query, State};
+use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, Query, State};
+use aftercommit_inbox::driver::dead_letters::{
+    Backlog, Cursor, Detail, FailureAdmin, Matches, Objection, Span, Stats,
+};
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -127,7 +128,7 @@ impl FailureAdmin for Admin {
         changes::apply(&*self.0, state, span, replay, discard).await
     }
 
-    async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError> {
+    async fn import(&self, scope: &Scope, letters: &[(Record, DeadLetter)]) -> Result<u64, StoreError> {
         changes::import(&mut *self.0.executor().await?, scope, letters).await
     }
 

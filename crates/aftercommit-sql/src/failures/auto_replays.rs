@@ -1,11 +1,11 @@
 //! The SQL of the stored messages that run again by themselves.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::dead_letters::State;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{
     KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, Scope, Stamp, Trigger, Unfinished,
 };
-use aftercommit_inbox::letters::State;
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};

@@ -1,8 +1,8 @@
 //! Counts the messages that wait behind failed ones.
 
 use aftercommit_core::driver::key_rule::keyless_partition;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::Blockage;
-use aftercommit_inbox::letters::State;
 
 use super::auto_replays::ROUTE;
 use super::duration;

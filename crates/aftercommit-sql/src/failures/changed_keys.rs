@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use aftercommit_core::driver::key_rule::{KeyRule, keyless_partition};
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{KeyId, LeaseRequest, Leased, PendingReplay, Scope};
-use aftercommit_inbox::letters::State;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{Mutex, MutexGuard};

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use aftercommit_core::{MessageId, StoreError};
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{KeyId, Record};
 
 use super::keys::{IN_ORDER, first_waiting};

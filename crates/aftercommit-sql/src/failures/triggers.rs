@@ -1,8 +1,8 @@
 //! The rules for rows that run again by themselves. Their [`Trigger`] is stored in the columns `awaits` and `route_version`.
 
 use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{MissingRoute, PendingReplay, Record, Scope, Transition, Trigger};
-use aftercommit_inbox::letters::State;
 
 /// The trigger of a row after a transition, with texts that can be stored.
 pub(crate) fn after(transition: &Transition) -> Option<Trigger> {

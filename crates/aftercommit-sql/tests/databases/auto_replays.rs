@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, MessageId, RetryPolicy, Subscription};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::driver::Session as _;
+use aftercommit_inbox::driver::dead_letters::Objection;
 use aftercommit_inbox::driver::failures::{Blockage, Record, Scope};
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::{Consumer, Outcome, Router, Running};
 use aftercommit_model_store::Edit;
 use test_support::suites::AnyStore;
@@ -207,7 +207,7 @@ async fn deployment_with_the_route_runs_its_dead_letters_in_order<S: Store>(data
         let new = deploy(&it, 2).await;
         it.expect(3, &[]).await;
         assert_eq!((it.recorder.order_of("a"), it.recorder.succeeded().len()), (vec![1, 2], 3));
-        assert_eq!(old.counts().get(Outcome::Parked), rows[0].1, "none was taken back");
+        assert_eq!(old.counts().get(Outcome::DeadLettered), rows[0].1, "none was taken back");
         stop(old).await;
         stop(new).await;
     }

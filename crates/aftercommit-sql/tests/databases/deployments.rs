@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use aftercommit_core::driver::handling::Handling;
 use aftercommit_core::{Failure, Fault, Message, Subscription};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::deployment::{Deployment, Stage};
-use aftercommit_inbox::letters::State;
 use aftercommit_inbox::{BatchHandler, Consumer, Handled, Handler};
 use aftercommit_outbox::{Cancellation, OutboxStore as _};
 use async_trait::async_trait;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use aftercommit_core::{EventType, Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{
     Consumer, Handled, Lease, LeaseRouter, Router, leased, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn,
     typed_with_fn,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Running};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_model_store::Edit;

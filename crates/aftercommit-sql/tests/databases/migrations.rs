@@ -3,7 +3,7 @@
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::{Failure, Subscription};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::{
     MySqlInbox, MySqlInboxOptions, PgInbox, PgInboxOptions, SqliteInbox, SqliteInboxOptions,

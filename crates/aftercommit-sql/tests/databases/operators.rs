@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::audit::{AuditFilter, Change, Progress, Status};
 use aftercommit_inbox::driver::control::Activity;
-use aftercommit_inbox::letters::State;
 use aftercommit_model_store::Edit;
 
 use crate::database::{Database, HOUR, SqlStore, Store};

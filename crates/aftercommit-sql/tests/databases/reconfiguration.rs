@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use aftercommit_core::{Failure, Message, Subscription};
 use aftercommit_inbox::Consumer;
-use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use test_support::suites::AnyStore;
 
 use crate::database::{Database, Store};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Failure, FailureClass, Fault, Message, RetryPolicy, Subscription};
+use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
 use aftercommit_inbox::driver::{Failures, Session as _};
-use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use time::OffsetDateTime;
 
 use crate::database::{Database, HOUR, Store};

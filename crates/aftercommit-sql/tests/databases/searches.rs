@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Message, Subscription};
+use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Record, Scope};
-use aftercommit_inbox::letters::{FailureEntry, Letter, Query, StoredFailures};
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::driver::HasOutbox;
@@ -33,7 +33,7 @@ async fn stored_messages_are_found_by_exact_fields_and_listed_newest_first<S: Sq
         let mut message = Message::new("").with_id(n.to_string()).with_type((n + 1).ilog2().to_string());
         [message.aggregate_id, message.correlation_id] = [n, n + 1].map(|n| Some(VALUES[n % 5].to_owned()));
         message.headers.set("aggregate_id", VALUES[0]);
-        let letter = Letter::of(&message);
+        let letter = DeadLetter::of(&message);
         (Record::new(&scope, Arc::new(message), letter.message_id.clone()), letter)
     }));
     database.store.failure_admin().import(&scope, &rows).await.unwrap();

@@ -45,7 +45,8 @@ async fn consumer<S: Store>(harness: &Harness<'_, S>, options: Options) -> Consu
 
 async fn expect_outcomes(running: &Running, applied: u64, duplicates: u64, dead_letters: u64) {
     let counts = async || {
-        [Outcome::Applied, Outcome::Duplicate, Outcome::Parked].map(|outcome| running.counts().get(outcome))
+        [Outcome::Applied, Outcome::Duplicate, Outcome::DeadLettered]
+            .map(|outcome| running.counts().get(outcome))
     };
     eventually(counts, [applied, duplicates, dead_letters]).await;
 }

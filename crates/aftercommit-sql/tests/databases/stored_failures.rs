@@ -7,10 +7,10 @@ use aftercommit_conformance::driver::store::Act;
 use aftercommit_core::{
     Failure, FailureClass, Fault, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription,
 };
+use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::dead_letters::{DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
 use aftercommit_inbox::driver::{Failures, Session as _};
-use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::letters::{DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn};
 use aftercommit_model_store::Edit;
 use rand::rngs::StdRng;
@@ -161,7 +161,7 @@ async fn dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(databas
             harness.make_due().await;
         }
         harness.expect(2, if blocks { &[] } else { &[(Dead, 1)] }).await;
-        assert_eq!(running.counts().get(Outcome::Parked), 1);
+        assert_eq!(running.counts().get(Outcome::DeadLettered), 1);
         stop(running).await;
     }
 }

@@ -7,14 +7,13 @@ use std::time::Duration;
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::driver::identity::position;
 use aftercommit_core::{Broker as _, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription};
-use aftercommit_inbox::driver::failures::admin::{Cursor, Detail};
-use aftercommit_inbox::driver::failures::{Record, Scope, cause};
-use aftercommit_inbox::driver::letters::{End, Objection, Summary};
-use aftercommit_inbox::driver::retention::Prune;
-use aftercommit_inbox::letters::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::letters::{
-    Bulk, DeadLetterFilter, DeadLetters, IfHandled, Letter, Outcome, Query, StoredFailures,
+use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
+use aftercommit_inbox::dead_letters::{
+    Bulk, DeadLetter, DeadLetterFilter, DeadLetters, IfHandled, Outcome, Query, StoredFailures,
 };
+use aftercommit_inbox::driver::dead_letters::{Cursor, Detail, End, Objection, Summary};
+use aftercommit_inbox::driver::failures::{Record, Scope, cause};
+use aftercommit_inbox::driver::retention::Prune;
 use aftercommit_model_store::Edit;
 use futures_util::TryStreamExt as _;
 use rand::rngs::StdRng;
@@ -61,14 +60,14 @@ fn with_id(id: &str) -> Query {
     Query::new(DeadLetterFilter::new().message_id(id))
 }
 
-fn id_of(dead_letter: &Letter) -> String {
+fn id_of(dead_letter: &DeadLetter) -> String {
     dead_letter.message_id.as_ref().unwrap().to_string()
 }
 
 /// Stores dead letters of `billing` without running a consumer.
 async fn fill<S: Store>(database: &Database<S>, messages: impl Iterator<Item = Message>) {
     let dead_letters = messages.map(|message| {
-        let mut dead_letter = Letter::of(&message);
+        let mut dead_letter = DeadLetter::of(&message);
         (dead_letter.error, dead_letter.last_failed_at) =
             (message.trace_id.clone(), Some(OffsetDateTime::now_utc()));
         (message, dead_letter)
@@ -79,7 +78,7 @@ async fn fill<S: Store>(database: &Database<S>, messages: impl Iterator<Item = M
 async fn store<S: Store>(
     database: &Database<S>,
     subscription: &Subscription,
-    dead_letters: impl Iterator<Item = (Message, Letter)>,
+    dead_letters: impl Iterator<Item = (Message, DeadLetter)>,
 ) {
     let scope = Scope::of(subscription);
     let rows = Vec::from_iter(dead_letters.map(|(message, dead_letter)| {
@@ -104,7 +103,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
             let mut message = Message::new("").with_id(format!("m-{n}"));
             message.key = keys.get(below(5)).cloned().map(Into::into);
             message.event_type = TYPES.get(below(3)).map(|name| (*name).to_owned());
-            let mut dead_letter = Letter::of(&message);
+            let mut dead_letter = DeadLetter::of(&message);
             dead_letter.error = [format!("Order {n} is missing"), format!("Über {n}% of calls timed out")]
                 .get(below(3))
                 .cloned();
@@ -238,7 +237,7 @@ async fn counted_selection_excludes_a_message_that_fails_later<S: Store>(databas
 async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
     let now = OffsetDateTime::now_utc();
     let dead_letters = [("a", 0), ("a", 1), ("b", 0), ("b", 1)].map(|(key, number)| {
-        let mut dead_letter = Letter::of(&message(key, number));
+        let mut dead_letter = DeadLetter::of(&message(key, number));
         dead_letter.first_failed_at = (id_of(&dead_letter) == "b-0").then_some(now - 2 * HOUR);
         dead_letter.last_failed_at = Some(now);
         (message(key, number), dead_letter)
@@ -249,7 +248,7 @@ async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &
     Prune::new(billing(), now).run(&database.store, &CancellationToken::new(), |_| {}).await.unwrap();
     database.insert_records("billing", ["a-0"]).await;
     let (all, mut kept) = (Query::default(), Vec::new());
-    let note = |_: &Letter, outcome, _: &Summary| {
+    let note = |_: &DeadLetter, outcome, _: &Summary| {
         kept.push(if let Outcome::Kept(objection) = outcome { Some(objection) } else { None })
     };
     failures(database).run(&all, &Bulk::replay(), note).await.unwrap();
@@ -327,7 +326,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
         diagnostics.message_id = message.resolved_id().map(|id| id.to_string());
         diagnostics.position_id = MessageId::new("position:1").ok();
         "orders.events".clone_into(&mut message.origin.destination);
-        diagnostics.park(&message, harness.broker.dead_letter(&orders()))
+        diagnostics.dead_letter(&message, harness.broker.dead_letter(&orders()))
     });
     let import = async || {
         failures(database)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use aftercommit_core::{BoxError, Failure, FailureClass, Fault, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, OnceError, handler_fn};
 use futures_util::future::BoxFuture;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{PublishError, StoreError};
-use aftercommit_inbox::driver::letters::Incomplete;
+use aftercommit_inbox::driver::dead_letters::Incomplete;
 use aftercommit_outbox::EventError;
 
 use crate::ServiceError;

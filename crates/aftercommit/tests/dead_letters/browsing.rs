@@ -1,7 +1,7 @@
 //! Reading dead letters without changing them.
 
-use aftercommit::inbox::driver::letters::{Browsing, End};
-use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit::inbox::dead_letters::DeadLetterFilter;
+use aftercommit::inbox::driver::dead_letters::{Browsing, End};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, FailureClass};
 

@@ -5,8 +5,8 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::inbox::driver::letters::{End, Seen, Summary};
-use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, LettersError};
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetterError, DeadLetterFilter};
+use aftercommit::inbox::driver::dead_letters::{End, Seen, Summary};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script};
@@ -105,7 +105,7 @@ async fn replay_does_not_overtake_dead_letters_that_another_reader_holds() {
     other.next().await.unwrap();
     let failed =
         dead_letters(&server).run(&DeadLetterFilter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
-    assert!(matches!(failed.error, LettersError::Stalled { .. }), "{failed:?}");
+    assert!(matches!(failed.error, DeadLetterError::Stalled { .. }), "{failed:?}");
     assert_eq!((failed.summary.replayed, failed.summary.complete), (0, false));
     other.close().await.unwrap();
     assert!(replay(Arc::new(server.connect()), &DeadLetterFilter::new()).await.unwrap().complete);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aftercommit::inbox::letters::{DeadLetterFilter, LettersError};
+use aftercommit::inbox::dead_letters::{DeadLetterError, DeadLetterFilter};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Point, Script};
@@ -24,7 +24,7 @@ async fn server() -> MemoryBroker {
     server
 }
 
-async fn replay(broker: Arc<dyn Broker>) -> Result<(), LettersError> {
+async fn replay(broker: Arc<dyn Broker>) -> Result<(), DeadLetterError> {
     let dead_letters = DeadLetters::new(broker, subscription());
     let mut taking = dead_letters.take(&DeadLetterFilter::new().class(FailureClass::Poison)).await?;
     while let Some(taken) = taking.next().await? {

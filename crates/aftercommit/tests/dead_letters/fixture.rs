@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use aftercommit::core::RetryPolicy;
 use aftercommit::core::driver::Diagnostics;
 use aftercommit::core::driver::dead_letter::ordering_key;
-use aftercommit::inbox::driver::letters::Taking;
+use aftercommit::inbox::driver::dead_letters::Taking;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
 use aftercommit::{Broker, DeadLetters, Destination, FailureClass, Message, Outgoing, Subscription};
 
@@ -46,7 +46,7 @@ pub(crate) fn dead_letter_of(message: &Message, class: FailureClass, ago: Durati
     diagnostics.ordering_key = ordering_key::recorded(&message.headers);
     let at = SystemTime::now() - ago;
     (diagnostics.first_failed_at, diagnostics.last_failed_at) = (Some(at.into()), Some(at.into()));
-    diagnostics.park(message, Destination::new("").with_routing_key(DEAD))
+    diagnostics.dead_letter(message, Destination::new("").with_routing_key(DEAD))
 }
 
 pub(crate) async fn dead_letter(broker: &dyn Broker, message: &Message, class: FailureClass) {

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit::inbox::InboxStore;
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetterFilter, Outcome};
 use aftercommit::inbox::driver::Session;
-use aftercommit::inbox::driver::letters::{Objection, Replayed};
-use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, Outcome};
+use aftercommit::inbox::driver::dead_letters::{Objection, Replayed};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{

@@ -1,8 +1,8 @@
 //! Replaying and discarding single dead letters.
 
 use aftercommit::core::{HeaderValue, Headers};
-use aftercommit::inbox::driver::letters::{End, Objection, Replayed};
-use aftercommit::inbox::letters::DeadLetterFilter;
+use aftercommit::inbox::dead_letters::DeadLetterFilter;
+use aftercommit::inbox::driver::dead_letters::{End, Objection, Replayed};
 use aftercommit::memory::Time;
 use aftercommit::{Broker, FailureClass, Message, Subscription};
 
@@ -94,7 +94,7 @@ async fn unconfirmed_replay_keeps_the_dead_letter() {
     broker.delete_queue(QUEUE);
     let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
     let error = taking.next().await.unwrap().unwrap().replay().await.unwrap_err();
-    assert!(error.is_retryable() && !error.is_of_one_letter(), "{error:?}");
+    assert!(error.is_retryable() && !error.is_of_one_dead_letter(), "{error:?}");
     taking.close().await.unwrap();
     assert_eq!(ids(&broker, DEAD).await, ["a"]);
 }

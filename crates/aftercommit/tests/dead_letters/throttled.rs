@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use aftercommit::DeadLetters;
 use aftercommit::core::{Backlog, Batch, Capabilities, Signal, Source, SourceError};
-use aftercommit::inbox::driver::letters::{End, Taking};
-use aftercommit::inbox::letters::{DeadLetterFilter, LettersError};
+use aftercommit::inbox::dead_letters::{DeadLetterError, DeadLetterFilter};
+use aftercommit::inbox::driver::dead_letters::{End, Taking};
 use aftercommit::memory::Time;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
@@ -36,7 +36,7 @@ async fn backlog_that_never_arrives_is_an_error() {
     let mut taking = taking(Duration::from_secs(3600)).await;
     assert!(taking.next().await.unwrap().is_some());
     let error = taking.next().await.unwrap_err();
-    assert!(matches!(error, LettersError::Stalled { idle } if idle.as_secs() == 60), "{error:?}");
+    assert!(matches!(error, DeadLetterError::Stalled { idle } if idle.as_secs() == 60), "{error:?}");
     assert_eq!(taking.end(), None);
 }
 

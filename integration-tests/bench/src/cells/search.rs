@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use aftercommit_core::FailureClass;
-use aftercommit_inbox::letters::{DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{DeadLetterFilter, Query, StoredFailures};
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 

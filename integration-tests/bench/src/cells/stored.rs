@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::{Failure, Message, MessageId, Subscription};
+use aftercommit_inbox::dead_letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Record, Scope};
-use aftercommit_inbox::letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, InboxStore as _, handler_fn};
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;

@@ -15,7 +15,7 @@ use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::products;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
-use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
 use aftercommit_sql::PgInbox;
 use futures_util::{StreamExt, stream};

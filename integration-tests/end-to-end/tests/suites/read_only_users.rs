@@ -14,7 +14,7 @@ use aftercommit_end_to_end::inbox_fixtures::PostgresInboxFixture;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::products::connect;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{ConsumerName, FailureClass, MessageId, StoreError};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_inbox::driver::failures::admin::{
-    Backlog, Cursor, Detail, Matches, Span, Stats, StatsBuilder,
+use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, Query, State};
+use aftercommit_inbox::driver::dead_letters::{
+    Backlog, Cursor, Detail, FailureAdmin, Matches, Objection, Span, Stats, StatsBuilder,
 };
-use aftercommit_inbox::driver::failures::{FailureAdmin, Record, Scope, cause};
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::{FailureEntry, Letter, Query, State};
+use aftercommit_inbox::driver::failures::{Record, Scope, cause};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -78,7 +77,7 @@ fn detail(row: &FailureRow) -> Detail {
     let (message, _) = table::message(row);
     // The marks provide the origin, as for a dead letter at a broker.
     let mut letter =
-        Letter::of(&Diagnostics::new(row.consumer.clone(), FailureClass::Transient, "").mark(&message));
+        DeadLetter::of(&Diagnostics::new(row.consumer.clone(), FailureClass::Transient, "").mark(&message));
     (letter.position, letter.ordering_key) =
         (Some(row.id.to_string()), row.ordering_key.clone().map(Vec::from));
     (letter.message_id, letter.event_type) = (row.message_id.clone(), row.event_type.clone());
@@ -215,7 +214,7 @@ impl FailureAdmin for Tables {
         changes::apply(&mut self.0.session().await?, state, span, replay, discard).await
     }
 
-    async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError> {
+    async fn import(&self, scope: &Scope, letters: &[(Record, DeadLetter)]) -> Result<u64, StoreError> {
         let (scope, letters) = (scope.clone(), letters.to_vec());
         self.0.change_durably("importing dead letters", move |db| changes::import(db, &scope, &letters)).await
     }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::dead_letters::State;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{
     KeyId, LeaseRequest, Leased, PendingReplay, Scope, Stamp, Trigger, Unfinished,
 };
-use aftercommit_inbox::letters::State;
 
 use super::{changed_keys, changes, envelope, keys, leasing, successors, table, triggers};
 use crate::engine::Engine;

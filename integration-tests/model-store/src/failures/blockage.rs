@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use aftercommit_core::driver::key_rule::keyless_partition;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{Blockage, Blocker, KeyId, Trigger};
-use aftercommit_inbox::letters::State;
 
 use super::{keys, table};
 use crate::engine::Engine;

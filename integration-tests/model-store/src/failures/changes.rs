@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::{HistoryItem, Span};
+use aftercommit_inbox::dead_letters::{DeadLetter, State};
+use aftercommit_inbox::driver::dead_letters::{HistoryItem, Span};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Scope};
-use aftercommit_inbox::letters::{Letter, State};
 
 use super::{successors, table};
 use crate::counters;
@@ -141,7 +141,7 @@ pub(super) fn delete_ended_lease(db: &mut Engine, key: &MessageKey) -> Executed 
     db.leases.delete_if(key, |lease| !lease.is_live(now)).map(drop)
 }
 
-pub(super) fn import(db: &mut Engine, scope: &Scope, letters: &[(Record, Letter)]) -> Executed<u64> {
+pub(super) fn import(db: &mut Engine, scope: &Scope, letters: &[(Record, DeadLetter)]) -> Executed<u64> {
     let mut imported = 0;
     for (record, letter) in letters {
         let mut row = table::new_row(db, scope, record);

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
-use aftercommit_inbox::letters::State;
 
 use super::keys::{self, Order};
 use super::selection::{self, Candidate, Head, Rule};

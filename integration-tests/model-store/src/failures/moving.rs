@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::dead_letters::State;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{Record, Scope};
-use aftercommit_inbox::letters::State;
 
 use super::{changes, table};
 use crate::engine::Engine;

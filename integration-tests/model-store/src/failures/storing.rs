@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{FailureClass, StoreError};
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{
     Attempt, FailureSession, KeyId, Record, Scope, Transition, Trigger,
 };

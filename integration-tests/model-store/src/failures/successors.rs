@@ -1,9 +1,8 @@
 //! Records the message that follows a dead letter, and finds the dead letters that it has overtaken.
 
 use aftercommit_core::MessageId;
-use aftercommit_inbox::driver::failures::admin::HistoryItem;
+use aftercommit_inbox::driver::dead_letters::{HistoryItem, Objection};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Trigger};
-use aftercommit_inbox::driver::letters::Objection;
 
 use super::{keys, table};
 use crate::engine::Engine;

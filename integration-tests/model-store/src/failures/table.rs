@@ -2,8 +2,8 @@
 
 use aftercommit_core::Message;
 use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{KeyId, Record, Scope};
-use aftercommit_inbox::letters::State;
 
 use super::envelope;
 use crate::engine::Engine;

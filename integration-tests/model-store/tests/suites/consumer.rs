@@ -84,7 +84,10 @@ async fn unanswered_start_counts_are_not_crashes(database: &Database, store: &Mo
     let consumer = Consumer::new(AnyStore::full(store.clone()), handler);
     let running = consumer.start(broker_with_redeliveries(1).await, orders()).await.unwrap();
     sleep(MINUTE).await;
-    assert_eq!([Outcome::Applied, Outcome::Parked].map(|outcome| running.counts().get(outcome)), [1, 0]);
+    assert_eq!(
+        [Outcome::Applied, Outcome::DeadLettered].map(|outcome| running.counts().get(outcome)),
+        [1, 0]
+    );
     assert_eq!(remaining.load(Ordering::Relaxed), 4);
 }
 

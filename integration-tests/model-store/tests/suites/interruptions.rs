@@ -9,8 +9,8 @@ use aftercommit_core::{
     Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, RetryPolicy,
     Subscription,
 };
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::driver::Session as _;
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, handler_fn, sequenced};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_memory::driver::Distribution;
@@ -83,7 +83,7 @@ async fn dead_letter_is_not_reported_if_its_row_is_gone(database: &Database, sto
     let summary =
         StoredFailures::new(store).unwrap().run(&retries, &Bulk::discard(), |_, _, _| {}).await.unwrap();
     sleep(SECOND * 10).await;
-    let dead_letters = (reported.load(Ordering::Relaxed), running.counts().get(Outcome::Parked));
+    let dead_letters = (reported.load(Ordering::Relaxed), running.counts().get(Outcome::DeadLettered));
     assert_eq!((summary.discarded, dead_letters), (1, (0, 0)));
 }
 
@@ -228,7 +228,7 @@ async fn last_failing_message_ends_although_others_have_opened_the_breaker(
         StoredFailures::new(store).unwrap().run(&retry, &Bulk::discard(), |_, _, _| {}).await.unwrap();
     }
     sleep(SECOND * 700).await;
-    assert_eq!((running.counts().get(Outcome::Parked), running.health().is_ready()), (1, true));
+    assert_eq!((running.counts().get(Outcome::DeadLettered), running.health().is_ready()), (1, true));
 }
 
 async fn claim_that_was_sent_ahead_ends_when_its_message_is_stored(database: &Database, _: &ModelStore) {
@@ -266,7 +266,7 @@ async fn claim_that_was_sent_ahead_ends_when_its_message_is_stored(database: &Da
     assert_eq!((database.stored_backlog(), database.open_transactions()), (2, 0));
     sleep(SECOND * 30).await;
     assert_eq!(*applied.lock().unwrap(), ["b1", "a1", "a2"]);
-    assert_eq!([Outcome::Applied, Outcome::Parked].map(|it| running.counts().get(it)), [3, 0]);
+    assert_eq!([Outcome::Applied, Outcome::DeadLettered].map(|it| running.counts().get(it)), [3, 0]);
 }
 
 async fn attempt_is_stored_although_another_lane_has_blocked_its_stored_key(

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Failure, RetryPolicy};
+use aftercommit_inbox::dead_letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::driver::failures::{LeaseRequest, Scope};
-use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, handler_fn};
 use aftercommit_model_store::{Database, ModelStore};
 use test_support::lease::on_lease;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use aftercommit_core::{
     Broker, Destination, Failure, Message, MessageId, Outgoing, RetryPolicy, Subscription,
 };
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::Session as _;
-use aftercommit_inbox::letters::State;
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Router, Running, handler_fn};
 use aftercommit_model_store::{Database, ModelStore};
 use test_support::suites::{AnySession, AnyStore};

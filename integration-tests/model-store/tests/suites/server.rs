@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use aftercommit_core::driver::environment::now_utc;
 use aftercommit_core::{ConsumerName, FailureClass, Fault, Message, MessageId, StoreError, Subscription};
+use aftercommit_inbox::dead_letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
 use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::driver::retention::Prune;
 use aftercommit_inbox::driver::{LeaseStore as _, RetentionStore as _, Session as _};
-use aftercommit_inbox::letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::{InboxStore as _, SequenceStore as _};
 use aftercommit_model_store::{Change, Database, Loss, ModelSession, ModelStore, Reply};
 use tokio::time::{Instant, sleep, timeout};

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Failure, MessageId, RetryPolicy, Subscription};
+use aftercommit_inbox::dead_letters::{Query, State, StoredFailures};
 use aftercommit_inbox::driver::lease::NoResponse;
 use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
 use aftercommit_inbox::lease::Throttled;
-use aftercommit_inbox::letters::{Query, State, StoredFailures};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Running};
 use aftercommit_model_store::{Database, ModelStore, Reply};
 use test_support::lease::on_lease;

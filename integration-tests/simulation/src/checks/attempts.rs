@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::FailureClass;
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 use aftercommit_memory::driver::QueueKind;
 
 use super::quiet::was_quiet;

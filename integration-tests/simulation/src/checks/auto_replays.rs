@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 
 use super::quiet::was_quiet;
 use super::view::{Entry, MessageView, View};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 
 use super::quiet::is_quiet;
 use super::view::View;

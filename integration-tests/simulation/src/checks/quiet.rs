@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 
 use super::view::{InstanceView, View};
 use crate::history::Step;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_inbox::letters::State;
+use aftercommit_inbox::dead_letters::State;
 
 use super::RECOVERY_TIME;
 use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_inbox::DeadLetters;
-use aftercommit_inbox::driver::letters::{Objection, Summary};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, IfHandled, Letter, Outcome, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{
+    Bulk, DeadLetter, DeadLetterFilter, IfHandled, Outcome, Query, StoredFailures,
+};
+use aftercommit_inbox::driver::dead_letters::{Objection, Summary};
 use tokio::time::sleep;
 
 use super::World;
@@ -57,7 +59,7 @@ async fn run(
     bulk: &Bulk,
 ) -> Result<Vec<usize>, BoxError> {
     let (store, mut kept) = (world.servers.connect_database(None), Vec::new());
-    let progress = |letter: &Letter, outcome: Outcome, _: &Summary| {
+    let progress = |letter: &DeadLetter, outcome: Outcome, _: &Summary| {
         if let (Outcome::Kept(Objection::Forgotten | Objection::Blocked), Some(id)) =
             (outcome, &letter.message_id)
         {

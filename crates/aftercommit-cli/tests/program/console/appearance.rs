@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use aftercommit::core::{FailureClass, MessageId};
 use aftercommit::inbox::InboxStore as _;
+use aftercommit::inbox::dead_letters::DeadLetter;
 use aftercommit::inbox::driver::failures::{Record, Scope};
-use aftercommit::inbox::letters::Letter;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::{Message, Subscription};
 use serde_json::json;
@@ -147,7 +147,7 @@ fn with_bodies(home: &Home, bodies: &[Vec<u8>]) -> (Console, Vec<String>) {
             let mut message = Message::new(body.clone()).with_type(MARKUP).with_key(vec![0xff, 0]);
             message.headers.set(MARKUP, MARKUP.repeat(1000).as_str());
             message.headers.set("X-Api-Key", "hunter2");
-            let mut dead_letter = Letter::of(&message);
+            let mut dead_letter = DeadLetter::of(&message);
             (dead_letter.error, dead_letter.class) =
                 (Some(format!("{MARKUP}{}", "w".repeat(900))), Some(FailureClass::Poison));
             (

@@ -23,7 +23,7 @@ cases! { "dead_letter":
 
 fn dead_letter(ctx: &TestContext, message: &Message) -> Outgoing {
     let diagnostics = Diagnostics::new(ctx.subscription.consumer.clone(), FailureClass::Poison, "broken");
-    diagnostics.park(message, ctx.broker.dead_letter(&ctx.subscription))
+    diagnostics.dead_letter(message, ctx.broker.dead_letter(&ctx.subscription))
 }
 
 async fn publish_dead_letter(ctx: &TestContext, message: &Message) -> TestResult {

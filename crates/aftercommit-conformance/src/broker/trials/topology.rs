@@ -189,7 +189,7 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(
     let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "broken");
     let copies = [
         ctx.broker.again(&subscription, diagnostics.mark(&message), delay),
-        Some(diagnostics.park(&message, ctx.broker.dead_letter(&subscription))),
+        Some(diagnostics.dead_letter(&message, ctx.broker.dead_letter(&subscription))),
     ];
     let publisher = ctx.broker.publisher().await?;
     for copy in copies.into_iter().flatten() {

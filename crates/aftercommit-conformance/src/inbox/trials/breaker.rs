@@ -83,10 +83,10 @@ async fn outage<S: InboxStore>(
     let total = |outcome| consumers.iter().map(|consumer| consumer.metrics.outcome(outcome)).sum::<u64>();
     ctx.within(
         "every message",
-        until(|| total(Outcome::Applied) + total(Outcome::Parked) >= messages as u64),
+        until(|| total(Outcome::Applied) + total(Outcome::DeadLettered) >= messages as u64),
     )
     .await?;
-    let dead = usize::try_from(total(Outcome::Parked))?;
+    let dead = usize::try_from(total(Outcome::DeadLettered))?;
     tracing::info!(calls, dead, "the outage is over");
     ctx.within("closed breakers", until(|| !is_reported())).await?;
     for consumer in consumers {
@@ -113,7 +113,7 @@ async fn bad_messages_beyond_the_prefetch_do_not_block_good_ones<S: InboxStore>(
     // Bad messages that follow the last good one look like an outage, so good ones keep arriving.
     let mut end = BAD + 5;
     let traffic = async {
-        while consumer.metrics.outcome(Outcome::Parked) < BAD as u64 {
+        while consumer.metrics.outcome(Outcome::DeadLettered) < BAD as u64 {
             ctx.send_ids(end..end + 1).await?;
             end += 1;
             ctx.until_effects(end - BAD).await?;
@@ -138,7 +138,7 @@ async fn bad_messages_of_blocked_keys_do_not_block_good_ones<S: InboxStore>(
     // With every key blocked, only successes of another key show that this is no outage.
     let mut end = 24;
     let traffic = async {
-        while consumer.metrics.outcome(Outcome::Parked) < 8 {
+        while consumer.metrics.outcome(Outcome::DeadLettered) < 8 {
             ctx.send_keyed(end..end + 1, usize::MAX).await?;
             end += 1;
             until(|| probe.calls().iter().any(|call| call.id == id(end - 1))).await;

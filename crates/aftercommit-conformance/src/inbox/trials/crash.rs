@@ -56,7 +56,7 @@ async fn crash_limit_dead_letters_only_the_crashing_message<S: InboxStore>(
     let consumer = ctx.start_with(ctx.consumer(&probe).await?, policy).await?;
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 7)?;
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     ctx.stop(consumer).await?;
     ensure!(
         probe.calls_of(&bad) == 0 && !probe.has_decoded(&bad),

@@ -50,7 +50,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
     let before = now_utc() - Duration::from_secs(5);
     ctx.send(sent.clone()).await?;
     ctx.until_empty().await?;
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     consumer.expect_count(Outcome::Retried, 2)?;
     consumer.expect_count(Outcome::Applied, 0)?;
     ctx.stop(consumer).await?;
@@ -280,7 +280,7 @@ async fn one_message_of_a_batch_fails<S: InboxStore>(ctx: TestContext<S>, failur
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 49)?;
     consumer.expect_count(Outcome::Retried, 2)?;
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     consumer.expect_count(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
@@ -296,7 +296,7 @@ async fn failing_batch_is_bisected_down_to_the_bad_message<S: InboxStore>(ctx: T
     let consumer = ctx.start(setup).await?;
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 15)?;
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     ctx.stop(consumer).await?;
     let batches = probe.batches();
     ensure!(batches.iter().any(|size| *size > 1), "no batch had more than one message: {batches:?}");
@@ -315,7 +315,7 @@ async fn dead_lettered_id_is_handled_when_republished<S: InboxStore>(ctx: TestCo
         ctx.send(message(&id(1))).await?;
         ctx.until_empty().await?;
     }
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     consumer.expect_count(Outcome::Applied, 1)?;
     consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;

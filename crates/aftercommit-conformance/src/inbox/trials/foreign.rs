@@ -62,7 +62,7 @@ async fn incoming_attempts_header_does_not_change_the_retry_limit<S: InboxStore>
     }
     ctx.send_ids(0..5).await?;
     let count = u64::try_from(headers.len())?;
-    let are_dead_lettered = || consumer.metrics.outcome(Outcome::Parked) == count;
+    let are_dead_lettered = || consumer.metrics.outcome(Outcome::DeadLettered) == count;
     ctx.within("all messages to be dead-lettered", until(are_dead_lettered)).await?;
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Retried, 2 * count)?;

@@ -94,7 +94,7 @@ async fn overlong_id_is_dead_lettered_and_never_truncated<S: InboxStore>(ctx: Te
     }
     ctx.send(message(&id(1))).await?;
     ctx.until_empty().await?;
-    consumer.expect_count(Outcome::Parked, too_long)?;
+    consumer.expect_count(Outcome::DeadLettered, too_long)?;
     ctx.stop(consumer).await?;
     for dead_letter in ctx.dead_letters(usize::try_from(too_long)?).await? {
         let error = text(&dead_letter, header::ERROR);
@@ -126,7 +126,7 @@ async fn messages_without_an_id_are_dead_lettered<S: InboxStore>(ctx: TestContex
     send_without_ids(&ctx).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
-    consumer.expect_count(Outcome::Parked, 6)?;
+    consumer.expect_count(Outcome::DeadLettered, 6)?;
     consumer.expect_count(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
     for dead_letter in ctx.dead_letters(6).await? {

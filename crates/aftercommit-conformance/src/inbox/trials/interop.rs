@@ -40,7 +40,7 @@ async fn position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S
     for _ in 0..2 {
         ctx.send(Message::new("identical")).await?;
     }
-    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
+    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 2)).await?;
 
     let listed = BTreeSet::from_iter(ctx.replay(&subscription, 2).await?);
     ctx.until_effects(2).await?;

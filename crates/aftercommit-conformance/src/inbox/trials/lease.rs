@@ -200,7 +200,7 @@ async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: Tes
     let consumer = ctx.start(setup).await?;
     ctx.send(message("in-handler")).await?;
     ctx.send(Message::new("refused").with_id("in-completion")).await?;
-    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
+    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 2)).await?;
     ctx.stop(consumer).await?;
     ctx.dead_letters(2).await?;
     ensure!(calls.all().len() == 4 && ctx.database.handled().await?.is_empty(), "{:?}", calls.all());
@@ -277,8 +277,11 @@ async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S
     let renewed = renewed.await;
     released.get_or_init(|| ());
     renewed?;
-    ctx.within("the dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == handlers as u64))
-        .await?;
+    ctx.within(
+        "the dead letters",
+        until(|| consumer.metrics.outcome(Outcome::DeadLettered) == handlers as u64),
+    )
+    .await?;
     // A lease that is lost because the database was slow spends no attempt.
     let uncounted = usize::try_from(consumer.metrics.count(metric::LEASES_LOST, ""))?;
     ensure!(calls.all().len() == 3 * handlers + uncounted, "{:?}", calls.all());

@@ -227,7 +227,7 @@ async fn database_outages_during_a_stream_lose_and_repeat_nothing<S: InboxStore>
         }
     }
     ctx.until_empty().await?;
-    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::DeadLettered, 1)?;
     ctx.stop(consumer).await?;
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
     ensure!(dead_letter.id.as_deref() == Some(b"bad"), "dead-lettered {:?}", dead_letter.id);
@@ -315,7 +315,7 @@ async fn missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.expect_each_once(ids(0..20)).await?;
-    let failed = consumer.metrics.count(metric::NOT_PARKED, "");
+    let failed = consumer.metrics.count(metric::COPY_FAILURES, "");
     ensure!((failed > 0) == needs_destination, "{failed} dead-letter failures were counted");
     ctx.stop(consumer).await?;
     ctx.dead_letters(1).await.map(drop)
@@ -338,7 +338,7 @@ async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
     if ctx.stores_failures() {
         ctx.within(
             "a dead letter without a publish",
-            until(|| consumer.metrics.outcome(Outcome::Parked) > 0),
+            until(|| consumer.metrics.outcome(Outcome::DeadLettered) > 0),
         )
         .await?;
     } else {

@@ -79,7 +79,7 @@ async fn retry_after_replaces_a_longer_delay_and_spends_attempts<S: InboxStore>(
     let probe = ctx.probe(|_| Step::RetryAfter(Duration::ZERO));
     let consumer = ctx.start_with(ctx.consumer(&probe).await?, retry).await?;
     ctx.send(message(&id(0))).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
     ensure!(probe.calls().len() == 3, "{:?}", probe.calls());
     ctx.stop(consumer).await
 }

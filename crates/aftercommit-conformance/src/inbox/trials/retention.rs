@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, RetryPolicy};
+use aftercommit_inbox::dead_letters::DeadLetterFilter;
 use aftercommit_inbox::driver::admin::{State, Summary};
-use aftercommit_inbox::driver::letters::{Objection, Replayed};
+use aftercommit_inbox::driver::dead_letters::{Objection, Replayed};
 use aftercommit_inbox::driver::retention::{ProgressReport, Prune};
-use aftercommit_inbox::letters::DeadLetterFilter;
 use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -133,7 +133,7 @@ async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let metrics = &consumer.metrics;
     let until_dead_lettered =
-        |count| ctx.within("a dead letter", until(move || metrics.outcome(Outcome::Parked) == count));
+        |count| ctx.within("a dead letter", until(move || metrics.outcome(Outcome::DeadLettered) == count));
     ctx.send(message("pruned")).await?;
     until_dead_lettered(1).await?;
     ctx.send(message("pruned")).await?;

@@ -9,7 +9,7 @@ use aftercommit_core::{
     BoxError, Delay, Destination, FailureClass, HeaderValue, Headers, IdPolicy, Message, MissingId,
     RetryPolicy, Subscription,
 };
-use aftercommit_inbox::{InboxStore, Outcome, Parked};
+use aftercommit_inbox::{DeadLettered, InboxStore, Outcome};
 use parking_lot::Mutex;
 
 use crate::faults::{Fault, Script, Side};
@@ -60,7 +60,7 @@ async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: Inb
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent.clone()).await?;
     ctx.send_ids(0..5).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
     consumer.expect_count(Outcome::Retried, 3)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
@@ -117,7 +117,7 @@ async fn replayed_message_equals_its_first_delivery<S: InboxStore>(ctx: TestCont
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
+    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
 
     ctx.replay(&subscription, 1).await?;
     ctx.until_effects(1).await?;
@@ -242,14 +242,14 @@ async fn only_failure_classes_with_delays_are_retried<S: InboxStore>(ctx: TestCo
 async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let notified = Arc::new(Mutex::new(Vec::<Parked>::new()));
+    let notified = Arc::new(Mutex::new(Vec::<DeadLettered>::new()));
     let callback_log = Arc::clone(&notified);
     let names = || -> Vec<String> {
         let notified = notified.lock();
         notified.iter().filter_map(|dead_letter| dead_letter.message_id.clone()).collect()
     };
     let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
-    let notify = move |dead_letter: &Parked| callback_log.lock().push(dead_letter.clone());
+    let notify = move |dead_letter: &DeadLettered| callback_log.lock().push(dead_letter.clone());
     // The first confirm is delayed and the second is lost, so that dead letter is stored again.
     let delayed = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let script = delayed.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
@@ -294,7 +294,7 @@ async fn attempt_limit_applies_to_messages_without_an_id<S: InboxStore>(ctx: Tes
     for _ in 0..2 {
         ctx.send(Message::new("bad")).await?;
     }
-    let ended = || consumer.metrics.outcome(Outcome::Parked) == 2 || probe.calls_of("bad") > 6;
+    let ended = || consumer.metrics.outcome(Outcome::DeadLettered) == 2 || probe.calls_of("bad") > 6;
     ctx.within("two dead letters", until(ended)).await?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));

@@ -42,7 +42,7 @@ async fn retries_and_replays_at_the_broker_are_drained<S: InboxStore>(ctx: TestC
     ctx.send(message("dead")).await?;
     let all = [ids(0..5), vec!["dead".to_owned()]].concat();
     let have_failed =
-        || all.iter().all(|id| before.calls_of(id) > 0) && old.metrics.outcome(Outcome::Parked) == 1;
+        || all.iter().all(|id| before.calls_of(id) > 0) && old.metrics.outcome(Outcome::DeadLettered) == 1;
     ctx.within("all messages to fail", until(have_failed)).await?;
     ctx.stop(old).await?;
 

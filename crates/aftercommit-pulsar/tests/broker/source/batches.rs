@@ -76,7 +76,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     let retried = take(&mut source, 6).await;
     assert_eq!(visible_fields(&retried), visible_fields(&first));
     for delivery in &retried {
-        let dead_letter = diagnostics.park(&delivery.message, broker.dead_letter(&subscription));
+        let dead_letter = diagnostics.dead_letter(&delivery.message, broker.dead_letter(&subscription));
         with_timeout(publisher.publish(dead_letter)).await.unwrap();
     }
     let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();

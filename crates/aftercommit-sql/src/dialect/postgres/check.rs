@@ -86,7 +86,7 @@ pub(super) async fn durability(
 
 /// The settings, missing privileges and open grants that threaten the broker's tables.
 #[cfg(feature = "pgqueue")]
-pub(super) async fn of_broker(
+pub(crate) async fn of_broker(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
     place: &str,

@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Executor as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use crate::session::roll_back_to;
-pub(super) use crate::timeout::with_timeout;
+pub(crate) use crate::timeout::with_timeout;
 
 /// sqlx does not notice a COMMIT that is sent with the proof. Its depth then stays at one and is reused here.
 pub(super) async fn begin(conn: &mut PgConnection, sql: SqlStr) -> Result<(), sqlx::Error> {

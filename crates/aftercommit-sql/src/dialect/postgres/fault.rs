@@ -23,7 +23,7 @@ pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault
 }
 
 /// Classifies an error of one of the store's statements other than COMMIT.
-pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
+pub(crate) fn of_statement(error: &sqlx::Error) -> Fault {
     let Some(found) = of_database(error) else {
         // After a protocol error or similar, the connection is unusable.
         return of_driver(error).unwrap_or(Fault::Unavailable);
@@ -99,7 +99,7 @@ pub(super) fn claim_error(error: StoreError) -> StoreError {
     crate::fault::claim_error(error, |source| code(source) == Some("55P03"))
 }
 
-pub(super) fn code(error: &sqlx::Error) -> Option<&str> {
+pub(crate) fn code(error: &sqlx::Error) -> Option<&str> {
     of_database(error).map(PgDatabaseError::code)
 }
 

@@ -14,7 +14,7 @@ const OPEN_GRANTS: &str = include_str!("../../../migrations/postgres/open_grants
 const MISSING: &str = "SELECT name FROM unnest({names}) AS t (name) WHERE to_regclass(name) IS NULL";
 
 /// Surrounds the steps of a script, so that the tables that they create are closed.
-pub(super) fn around(steps: &str, tables: &[&str]) -> String {
+pub(crate) fn around(steps: &str, tables: &[&str]) -> String {
     let missing = MISSING.replace("{names}", &format!("ARRAY['{}']", tables.join("', '")));
     let open_grants = OPEN_GRANTS.replace("{names}", "created");
     format!(

@@ -86,7 +86,7 @@ pub(super) async fn locate(
 }
 
 /// The schema to create when none of the path exists. Falling back to `public` would make deployments share an inbox.
-pub(super) fn first_named(path: &str) -> String {
+pub(crate) fn first_named(path: &str) -> String {
     let mut names = path.split(',').map(str::trim).map(|name| {
         let quoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
         quoted.map_or_else(|| name.to_ascii_lowercase(), |name| name.replace("\"\"", "\""))

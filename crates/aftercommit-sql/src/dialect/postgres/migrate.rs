@@ -80,7 +80,7 @@ fn script(schema: &str, prefix: &Name, steps: &str) -> String {
 }
 
 /// IF NOT EXISTS cannot skip an unnamed index, and would lock the table of a named one.
-pub(super) fn if_missing(relation: &str, sql: &str) -> String {
+pub(crate) fn if_missing(relation: &str, sql: &str) -> String {
     format!("IF to_regclass('{relation}') IS NULL THEN\n{sql}END IF;\n")
 }
 

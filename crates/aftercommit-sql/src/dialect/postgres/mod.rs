@@ -1,36 +1,34 @@
 //! PostgreSQL 13 and later.
 
 mod access;
-mod check;
-mod driver;
+pub(crate) mod check;
+pub(crate) mod driver;
 mod executor;
-mod fault;
-mod grants;
+pub(crate) mod fault;
+pub(crate) mod grants;
 mod inbox;
-mod installation;
+pub(crate) mod installation;
 mod lease;
-mod migrate;
+pub(crate) mod migrate;
 pub(crate) mod notifier;
 mod options;
 mod outbox;
-#[cfg(feature = "pgqueue")]
-pub mod pgqueue;
 mod pooler;
-mod prepared;
-mod proof;
+pub(crate) mod prepared;
+pub(crate) mod proof;
 mod protocol;
 mod removal;
 mod retention;
 mod sequence_sql;
 mod sequences;
-mod servers;
+pub(crate) mod servers;
 mod session;
 mod standalone;
-mod statements;
-mod store;
+pub(crate) mod statements;
+pub(crate) mod store;
 mod syntax;
 mod time_settings;
-mod warnings;
+pub(crate) mod warnings;
 
 pub use inbox::PgInbox;
 pub use options::{PgInboxOptions, PgOutboxOptions};

@@ -31,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const FIRST_RECONNECT: Duration = Duration::from_millis(250);
 
 /// The parts of a table that have changed, one bit for each.
-pub(super) type Subjects = u64;
+pub(crate) type Subjects = u64;
 
 pub(super) const WHOLE_TABLE: Subjects = Subjects::MAX;
 
@@ -64,12 +64,12 @@ impl PgNotifier {
     }
 
     #[cfg(feature = "pgqueue")]
-    pub(super) fn with_batch_interval(self, batch_interval: Duration) -> Self {
+    pub(crate) fn with_batch_interval(self, batch_interval: Duration) -> Self {
         Self { batch_interval, ..self }
     }
 
     /// Sends a notification in the background: at once, or together with others when the batch interval ends.
-    pub(super) fn notify(&self, pool: &PgPool, subjects: Subjects) {
+    pub(crate) fn notify(&self, pool: &PgPool, subjects: Subjects) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let is_sending = {
             let mut sending = self.sending.lock();

@@ -14,7 +14,7 @@ use crate::url::server::MIN_POOL_SIZE;
 /// pool.
 #[derive(Clone, Debug)]
 pub struct PgInboxOptions {
-    pub(super) schema: Option<Name>,
+    pub(crate) schema: Option<Name>,
     pub(super) prefix: Name,
     pub(super) statement_timeout: Duration,
     pub(super) lock_timeout: Duration,
@@ -162,7 +162,7 @@ impl PgInboxOptions {
     }
 
     /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.
-    pub(super) fn response_timeout(&self) -> Duration {
+    pub(crate) fn response_timeout(&self) -> Duration {
         self.statement_timeout.saturating_add(Duration::from_secs(5))
     }
 }

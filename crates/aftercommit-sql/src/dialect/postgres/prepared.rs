@@ -42,22 +42,22 @@ pub(super) fn inline(template: &str, tables: &Tables, arguments: &[Literal]) -> 
 }
 
 /// The SQL of an argument. No constructor lets a quote or a backslash of its input through.
-pub(super) struct Literal(String);
+pub(crate) struct Literal(String);
 
 impl Literal {
     /// Any text. It is sent in hexadecimal unless each character is known to be harmless.
-    pub(super) fn text(text: &str) -> Self {
+    pub(crate) fn text(text: &str) -> Self {
         if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte)) {
             return Self(["'", text, "'"].concat());
         }
         Self(format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)))
     }
 
-    pub(super) fn into_sql(self) -> String {
+    pub(crate) fn into_sql(self) -> String {
         self.0
     }
 
-    pub(super) fn array(texts: &[&str]) -> Self {
+    pub(crate) fn array(texts: &[&str]) -> Self {
         Self(format!(
             "ARRAY[{}]::text[]",
             Vec::from_iter(texts.iter().map(|text| Self::text(text).0)).join(", ")

@@ -40,7 +40,7 @@ const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' THE
     WHEN 'local' THEN CASE current_setting('synchronous_standby_names') WHEN '' THEN 1 ELSE 2 END ELSE 1 END";
 
 /// Whether commits wait for standbys. If so, it also enables the warning about a cancelled wait.
-pub(super) const HAS_STANDBYS: &str = "CASE current_setting('synchronous_standby_names') WHEN '' THEN false \
+pub(crate) const HAS_STANDBYS: &str = "CASE current_setting('synchronous_standby_names') WHEN '' THEN false \
     ELSE set_config('client_min_messages', 'warning', true) IS NOT NULL END";
 
 pub(super) const LOWERED_BY_OPERATOR: &str = "commits are not durable: synchronous_commit was lowered for this server, database or role; \

@@ -142,7 +142,7 @@ async fn require_primary(conn: &mut PgConnection) -> Result<(), sqlx::Error> {
     Ok(())
 }
 
-pub(super) fn address(server: &PgConnectOptions) -> String {
+pub(crate) fn address(server: &PgConnectOptions) -> String {
     let socket = server.get_socket().map(|path| path.display().to_string());
     socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()))
 }

@@ -37,7 +37,7 @@ pub(super) fn begin_durable(options: &PgInboxOptions) -> String {
 /// A server parameter and its value.
 pub(super) type Setting = (&'static str, u128);
 
-pub(super) const fn timeouts(options: &PgInboxOptions) -> [Setting; 3] {
+pub(crate) const fn timeouts(options: &PgInboxOptions) -> [Setting; 3] {
     [
         ("statement_timeout", options.statement_timeout.as_millis()),
         ("lock_timeout", options.lock_timeout.as_millis()),

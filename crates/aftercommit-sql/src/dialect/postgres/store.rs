@@ -206,7 +206,7 @@ impl PgInbox {
         &self.0.pool
     }
 
-    pub(super) fn options(&self) -> &PgInboxOptions {
+    pub(crate) fn options(&self) -> &PgInboxOptions {
         &self.0.options
     }
 
@@ -341,7 +341,7 @@ impl PgInbox {
         Ok(())
     }
 
-    pub(super) async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
+    pub(crate) async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
         let Shared { pool, servers, .. } = &*self.0;
         let tried = pool.connect_options();
         let source = match pool.acquire().await {
@@ -371,7 +371,7 @@ impl PgInbox {
 }
 
 /// Keeps an error or a dropped future from returning the connection to the pool inside a transaction.
-pub(super) fn closed_on_drop(
+pub(crate) fn closed_on_drop(
     conn: PoolConnection<Postgres>,
 ) -> ScopeGuard<PoolConnection<Postgres>, fn(PoolConnection<Postgres>)> {
     scopeguard::guard(conn, |conn| drop(conn.detach()))

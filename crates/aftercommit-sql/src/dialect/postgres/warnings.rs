@@ -23,14 +23,14 @@ thread_local! {
 
 /// Whether the server sent a warning during a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Warned {
+pub(crate) enum Warned {
     No,
     Yes,
     Unknown,
 }
 
 /// Runs a call of the driver, whose tracing events do not reach the application meanwhile.
-pub(super) async fn detect(
+pub(crate) async fn detect(
     call: impl Future<Output = Result<(), sqlx::Error>>,
 ) -> Result<Warned, sqlx::Error> {
     if !is_possible() {

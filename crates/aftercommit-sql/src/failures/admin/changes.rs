@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::driver::failures::admin::{HistoryItem, Span};
+use aftercommit_inbox::dead_letters::{DeadLetter, State};
+use aftercommit_inbox::driver::dead_letters::{HistoryItem, Span};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Scope, cause};
-use aftercommit_inbox::letters::{Letter, State};
 
 use super::{conditions, rows};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};
@@ -210,7 +210,7 @@ pub(super) async fn forget_leases(
 pub(super) async fn import(
     db: &mut dyn Executor,
     scope: &Scope,
-    letters: &[(Record, Letter)],
+    letters: &[(Record, DeadLetter)],
 ) -> Result<u64, StoreError> {
     const CALL: &str = "importing dead letters";
     let mut new = Vec::new();
@@ -237,7 +237,7 @@ pub(super) async fn import(
     db.commit(CALL, Durability::Full).await.map(|()| new.len() as u64)
 }
 
-fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, Letter)]) -> (String, Vec<Value>) {
+fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, DeadLetter)]) -> (String, Vec<Value>) {
     let mut columns = Columns::default();
     let mut names = String::new();
     let rows = list(letters.iter().map(|(record, letter)| {

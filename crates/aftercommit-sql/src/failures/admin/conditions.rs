@@ -1,7 +1,7 @@
 //! The WHERE clauses of a query. `column || ''` keeps a planner without statistics from choosing that column's index.
 
-use aftercommit_inbox::driver::failures::admin::Span;
-use aftercommit_inbox::letters::{Query, State};
+use aftercommit_inbox::dead_letters::{Query, State};
+use aftercommit_inbox::driver::dead_letters::Span;
 
 use crate::executor::{Database, Dialect, list};
 

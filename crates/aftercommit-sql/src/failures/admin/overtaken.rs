@@ -5,10 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::dead_letters::Query;
+use aftercommit_inbox::driver::dead_letters::{Objection, Span};
 use aftercommit_inbox::driver::failures::KeyId;
-use aftercommit_inbox::driver::failures::admin::Span;
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::Query;
 use serde_json::Value;
 
 use super::{Admin, changes, rows, stats};

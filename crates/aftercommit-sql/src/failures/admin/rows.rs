@@ -5,8 +5,8 @@ use std::sync::Arc;
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{ConsumerName, FailureClass, HeaderValue, Message, MessageId};
-use aftercommit_inbox::driver::failures::admin::Detail;
-use aftercommit_inbox::letters::{FailureEntry, Letter, State};
+use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, State};
+use aftercommit_inbox::driver::dead_letters::Detail;
 
 use crate::executor::{Dialect, Row, list};
 use crate::failures::envelope;
@@ -41,15 +41,15 @@ pub(super) fn entry(row: &Row) -> FailureEntry {
 }
 
 /// Derives the origin and the broker commands as for a dead letter at a broker, so that both storages show the same.
-fn diagnostics(row: &Row) -> Letter {
+fn diagnostics(row: &Row) -> DeadLetter {
     let stored = without_body(row);
-    let Some(Ok(consumer)) = row.text(1).map(ConsumerName::new) else { return Letter::of(&stored) };
+    let Some(Ok(consumer)) = row.text(1).map(ConsumerName::new) else { return DeadLetter::of(&stored) };
     let mut marked = Diagnostics::new(consumer, FailureClass::Transient, "").mark(&stored);
     marked.headers.set(header::CLASS, row.text(6).unwrap_or_default());
     if let Some(commands) = stored.headers.get(header::COMMANDS).and_then(HeaderValue::as_str) {
         marked.headers.set(header::COMMANDS, commands);
     }
-    Letter::of(&marked)
+    DeadLetter::of(&marked)
 }
 
 pub(super) fn detail(row: &Row) -> Detail {

@@ -8,9 +8,9 @@
 //! of their time until the page is full.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::Cursor;
+use aftercommit_inbox::dead_letters::{Query, State};
+use aftercommit_inbox::driver::dead_letters::Cursor;
 use aftercommit_inbox::driver::failures::may_contain;
-use aftercommit_inbox::letters::{Query, State};
 
 use super::conditions;
 use super::database::Admin;

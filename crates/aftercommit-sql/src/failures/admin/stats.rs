@@ -1,8 +1,8 @@
 //! Counts stored messages.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::{Backlog, Cause, Matches, Span, Stats};
-use aftercommit_inbox::letters::Query;
+use aftercommit_inbox::dead_letters::Query;
+use aftercommit_inbox::driver::dead_letters::{Backlog, Cause, Matches, Span, Stats};
 
 use super::conditions;
 use super::database::Admin;

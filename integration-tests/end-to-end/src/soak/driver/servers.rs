@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
-use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
 use test_servers::services::{kafka, pulsar};
 use tokio::time::timeout;
 

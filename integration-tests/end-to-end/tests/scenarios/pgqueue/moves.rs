@@ -9,8 +9,8 @@ use aftercommit_core::{ConsumerName, Destination, Message, Outgoing, Subscriptio
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
+use aftercommit_inbox::dead_letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::deployment::BrokerMove;
-use aftercommit_inbox::letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, ConsumerError, InboxStore as _, handler_fn, sequenced, typed_fn};
 use aftercommit_outbox::{Relay, RelayError};
 use sqlx::PgConnection;

@@ -10,8 +10,8 @@ use aftercommit_core::{HeaderValue, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::driver::letters::Replayed;
-use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters, Letter};
+use aftercommit_inbox::dead_letters::{DeadLetter, DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::driver::dead_letters::Replayed;
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ async fn read_dead_letters(
     config: Config,
     count: usize,
     replays: Option<&Database>,
-) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
+) -> Result<Vec<(DeadLetter, Arc<Message>)>, aftercommit_core::BoxError> {
     let dead_letters = DeadLetters::new(broker(config).await?, setup.subscription()).idle_timeout(TIMEOUT);
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = DeadLetterFilter::new().limit(count);

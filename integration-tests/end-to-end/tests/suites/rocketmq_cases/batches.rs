@@ -11,7 +11,7 @@ use aftercommit_end_to_end::products::{self, Product};
 use aftercommit_end_to_end::test_consumer::{self, Killable, Tune, outcomes, shut_down};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
-use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 use aftercommit_inbox::{Consumer, DeadLetters, Handled, Running, handler_fn, metric};
 use aftercommit_sql::PgInbox;
 use sqlx::PgConnection;

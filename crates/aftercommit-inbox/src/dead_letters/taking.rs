@@ -9,7 +9,9 @@ use futures_util::future::join_all;
 
 use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
-use super::{BATCH_BYTES, DeadLetterFilter, DeadLetters, Letter, LettersError, MAX_BATCH, Objection, Seen};
+use super::{
+    BATCH_BYTES, DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, MAX_BATCH, Objection, Seen,
+};
 use crate::evidence::{Evidence, EvidenceKind, settle};
 
 /// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
@@ -29,7 +31,7 @@ pub struct Taking {
 pub struct Taken<'a> {
     taking: &'a mut Taking,
     /// Its diagnostics.
-    pub letter: Letter,
+    pub letter: DeadLetter,
     /// Its message, including the dead-letter headers.
     pub message: Arc<Message>,
 }
@@ -47,11 +49,11 @@ impl Taking {
     /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors
-    /// [`LettersError::Away`], [`LettersError::Stalled`], [`LettersError::Source`].
+    /// [`DeadLetterError::Away`], [`DeadLetterError::Stalled`], [`DeadLetterError::Source`].
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Taken<'_>>, LettersError> {
+    pub async fn next(&mut self) -> Result<Option<Taken<'_>>, DeadLetterError> {
         let next = self.next_batch(1).await?.pop();
         Ok(next.map(|Seen { letter, message }| Taken { taking: self, letter, message }))
     }
@@ -60,12 +62,12 @@ impl Taking {
     /// broker once `store` returns `Ok`, which must mean that it is committed elsewhere.
     ///
     /// # Errors
-    /// The error of `store`, those of [`next`](Self::next), [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The last
+    /// The error of `store`, those of [`next`](Self::next), [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`]. The last
     /// batch may be both stored and queued, so storing must be idempotent.
     ///
     /// # Cancel safety
     /// Cancelling has the same effect as an error.
-    pub async fn transfer<E: From<LettersError>, F: Future<Output = Result<(), E>>>(
+    pub async fn transfer<E: From<DeadLetterError>, F: Future<Output = Result<(), E>>>(
         &mut self,
         mut store: impl FnMut(Vec<Seen>) -> F,
     ) -> Result<u64, E> {
@@ -84,7 +86,7 @@ impl Taking {
     }
 
     /// Waits for a match, and returns it with those that have already arrived. Empty at the end. Cancel safe.
-    pub(super) async fn next_batch(&mut self, max: usize) -> Result<Vec<Seen>, LettersError> {
+    pub(super) async fn next_batch(&mut self, max: usize) -> Result<Vec<Seen>, DeadLetterError> {
         self.skip_current();
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -112,10 +114,10 @@ impl Taking {
     }
 
     /// Fails if the broker has taken back part of the batch, which another reader may now have.
-    pub(super) fn check_held(&self) -> Result<(), LettersError> {
+    pub(super) fn check_held(&self) -> Result<(), DeadLetterError> {
         if self.current.iter().any(|entry| entry.delivery.is_lost()) {
             let reason = "the subscription was lost, and the broker took back the dead letters".to_owned();
-            return Err(LettersError::Away { reason });
+            return Err(DeadLetterError::Away { reason });
         }
         Ok(())
     }
@@ -135,11 +137,11 @@ impl Taking {
     /// Ends the scan and releases the skipped dead letters.
     ///
     /// # Errors
-    /// [`LettersError::Source`] or, on Kafka, any error of a scan: some replayed or discarded dead letters may remain queued.
+    /// [`DeadLetterError::Source`] or, on Kafka, any error of a scan: some replayed or discarded dead letters may remain queued.
     ///
     /// # Cancel safety
     /// If cancelled, some replayed or discarded dead letters may remain queued.
-    pub async fn close(mut self) -> Result<(), LettersError> {
+    pub async fn close(mut self) -> Result<(), DeadLetterError> {
         self.skip_current();
         let finished = match &mut self.skipped {
             Some(skipped) => skipped.finish(&*self.publisher, &mut self.reader).await,
@@ -164,19 +166,19 @@ impl Taking {
     /// message would be dead-lettered at its first failure.
     pub(super) async fn prepare(
         &mut self,
-        replay: &[&Letter],
-        discard: &[&Letter],
-    ) -> Result<(), LettersError> {
+        replay: &[&DeadLetter],
+        discard: &[&DeadLetter],
+    ) -> Result<(), DeadLetterError> {
         self.move_before(self.current.first().map_or(0, |entry| entry.rank)).await?;
         let Some(inbox) = &self.dead_letters.inbox else { return Ok(()) };
         Ok(inbox.reset(replay, discard).await?)
     }
 
-    async fn remove_all(&mut self, removal: EvidenceKind) -> Result<(), LettersError> {
+    async fn remove_all(&mut self, removal: EvidenceKind) -> Result<(), DeadLetterError> {
         self.remove(vec![Some(removal); self.current.len()]).await.into_iter().collect()
     }
 
-    async fn move_before(&mut self, rank: u64) -> Result<(), LettersError> {
+    async fn move_before(&mut self, rank: u64) -> Result<(), DeadLetterError> {
         let Some(skipped) = &mut self.skipped else { return Ok(()) };
         skipped.move_before(rank, &*self.publisher, &mut self.reader).await
     }
@@ -186,7 +188,7 @@ impl Taking {
     pub(super) async fn remove(
         &mut self,
         removals: Vec<Option<EvidenceKind>>,
-    ) -> Vec<Result<(), LettersError>> {
+    ) -> Vec<Result<(), DeadLetterError>> {
         for (entry, removal) in std::mem::take(&mut self.current).into_iter().zip(&removals) {
             match removal {
                 Some(_) => self.current.push(entry),
@@ -210,7 +212,7 @@ impl Taking {
         join_all(acks)
             .await
             .into_iter()
-            .map(|acked| acked.map(drop).map_err(LettersError::NotSettled))
+            .map(|acked| acked.map(drop).map_err(DeadLetterError::NotSettled))
             .collect()
     }
 }
@@ -219,11 +221,11 @@ impl Taken<'_> {
     /// Returns the known reason not to replay this dead letter, if any. Changes nothing.
     ///
     /// # Errors
-    /// [`LettersError::Store`] if the inbox query fails.
+    /// [`DeadLetterError::Store`] if the inbox query fails.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn objection(&mut self) -> Result<Option<Objection>, LettersError> {
+    pub async fn objection(&mut self) -> Result<Option<Objection>, DeadLetterError> {
         if self.was_replayed() {
             return Ok(Some(Objection::Again));
         }
@@ -239,12 +241,12 @@ impl Taken<'_> {
     /// the broker has confirmed the publish.
     ///
     /// # Errors
-    /// [`LettersError::Store`], [`LettersError::NotSent`], [`LettersError::NotMoved`] or [`LettersError::NotSettled`].
+    /// [`DeadLetterError::Store`], [`DeadLetterError::NotSent`], [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`].
     /// The dead letter remains queued, and the consumer may still receive the message.
     ///
     /// # Cancel safety
     /// Cancelling has the same effect as an error. Skipped dead letters are held until the [`Taking`] is closed.
-    pub async fn replay(mut self) -> Result<Replayed, LettersError> {
+    pub async fn replay(mut self) -> Result<Replayed, DeadLetterError> {
         match self.objection().await? {
             Some(objection) => Ok(Replayed::Kept(objection)),
             None => self.send().await,
@@ -260,18 +262,18 @@ impl Taken<'_> {
     ///
     /// # Cancel safety
     /// As [`replay`](Self::replay).
-    pub async fn replay_anyway(self) -> Result<Replayed, LettersError> {
+    pub async fn replay_anyway(self) -> Result<Replayed, DeadLetterError> {
         if self.was_replayed() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
     }
 
     /// Deletes the dead letter without replaying its message. With an inbox, also deletes its attempts and lease.
     ///
     /// # Errors
-    /// [`LettersError::Store`], [`LettersError::NotMoved`] or [`LettersError::NotSettled`]. The dead letter remains queued.
+    /// [`DeadLetterError::Store`], [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`]. The dead letter remains queued.
     ///
     /// # Cancel safety
     /// If cancelled, the dead letter may or may not have been deleted.
-    pub async fn discard(self) -> Result<(), LettersError> {
+    pub async fn discard(self) -> Result<(), DeadLetterError> {
         self.taking.prepare(&[], &[&self.letter]).await?;
         self.taking.remove_all(EvidenceKind::Discarded).await
     }
@@ -280,13 +282,13 @@ impl Taken<'_> {
         self.taking.replayed.contains(&fingerprint(&self.letter, &self.message))
     }
 
-    async fn send(self) -> Result<Replayed, LettersError> {
+    async fn send(self) -> Result<Replayed, DeadLetterError> {
         let Self { taking, letter, message } = self;
         taking.prepare(&[&letter], &[]).await?;
         taking.replayed.insert(fingerprint(&letter, &message));
         let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
-        let receipt = sent.map_err(LettersError::NotSent)?;
-        taking.remove_all(EvidenceKind::Parked(receipt.clone())).await?;
+        let receipt = sent.map_err(DeadLetterError::NotSent)?;
+        taking.remove_all(EvidenceKind::Published(receipt.clone())).await?;
         Ok(Replayed::Sent(receipt))
     }
 }
@@ -295,12 +297,12 @@ impl DeadLetters {
     /// Starts a scan in which each dead letter can be replayed or discarded.
     ///
     /// # Errors
-    /// [`LettersError::Broker`] if the dead letters cannot be opened, or [`LettersError::Store`] if the inbox check
+    /// [`DeadLetterError::Broker`] if the dead letters cannot be opened, or [`DeadLetterError::Store`] if the inbox check
     /// fails.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn take(&self, filter: &DeadLetterFilter) -> Result<Taking, LettersError> {
+    pub async fn take(&self, filter: &DeadLetterFilter) -> Result<Taking, DeadLetterError> {
         if let Some(inbox) = &self.inbox {
             inbox.check().await?;
         }
@@ -313,7 +315,7 @@ impl DeadLetters {
     }
 
     /// Builds the message to replay, without the dead-letter headers.
-    pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
+    pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, DeadLetterError> {
         let mut message = letter.clone();
         remove_diagnostics(&mut message.headers);
         if let Some(key) = ordering_key::recorded(&letter.headers) {
@@ -326,13 +328,13 @@ impl DeadLetters {
         outgoing.ok_or_else(|| {
             let reason = format!("{} cannot publish to this consumer alone", self.broker.product());
             let destination = self.broker.dead_letter(&self.subscription);
-            LettersError::NotSent(PublishError::Refused { destination, reason, later: false })
+            DeadLetterError::NotSent(PublishError::Refused { destination, reason, later: false })
         })
     }
 }
 
 /// Identifies a message within one scan. After a hash collision, the second message only waits for a later scan.
-pub(super) fn fingerprint(letter: &Letter, message: &Message) -> u64 {
+pub(super) fn fingerprint(letter: &DeadLetter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &letter.message_id {
         Some(id) => id.hash(&mut hasher),

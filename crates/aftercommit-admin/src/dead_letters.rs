@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::failures::admin::{Span, retry_conflicts};
-use aftercommit_inbox::driver::letters::Objection;
-use aftercommit_inbox::letters::{Query, State};
+use aftercommit_inbox::dead_letters::{Query, State};
+use aftercommit_inbox::driver::dead_letters::{Objection, Span, retry_conflicts};
 use aftercommit_inbox::retention::MAX_AGE;
 
 use crate::Admin;
@@ -16,7 +15,7 @@ const BATCH_ROWS: usize = 500;
 impl Admin {
     /// Returns the rows of the matching dead letters that a replay would apply after a newer message of their key
     /// ([`Objection::Overtaken`]), and those for which that is unknown ([`Objection::MaybeOvertaken`]). Pass them to
-    /// [`Bulk::keep`](aftercommit_inbox::letters::Bulk::keep) to leave them out. It reads every later dead letter of their keys.
+    /// [`Bulk::keep`](aftercommit_inbox::dead_letters::Bulk::keep) to leave them out. It reads every later dead letter of their keys.
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.

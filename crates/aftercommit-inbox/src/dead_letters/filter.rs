@@ -3,7 +3,7 @@ use std::time::Duration;
 use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
-use super::letter::Letter;
+use super::dead_letter::DeadLetter;
 use crate::failures::cause;
 
 /// Selects dead letters. The default selects all.
@@ -48,7 +48,7 @@ impl DeadLetterFilter {
         self
     }
 
-    /// Selects this [`Letter::position`], on brokers that have positions. Use it for messages without an id.
+    /// Selects this [`DeadLetter::position`], on brokers that have positions. Use it for messages without an id.
     #[must_use]
     pub fn position(mut self, position: impl Into<String>) -> Self {
         self.position = Some(position.into());
@@ -77,7 +77,7 @@ impl DeadLetterFilter {
         self
     }
 
-    /// Selects this [`Letter::ordering_key`].
+    /// Selects this [`DeadLetter::ordering_key`].
     #[must_use]
     pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.key = Some(key.as_ref().to_vec());
@@ -111,7 +111,7 @@ impl DeadLetterFilter {
         }
     }
 
-    pub(super) fn matches(&self, letter: &Letter, now: OffsetDateTime) -> bool {
+    pub(super) fn matches(&self, letter: &DeadLetter, now: OffsetDateTime) -> bool {
         let age = letter.last_failed_at.map(|at| now - at);
         let is = |wanted: &Option<String>, found: Option<&str>| {
             wanted.as_deref().is_none_or(|wanted| found == Some(wanted))
@@ -144,13 +144,13 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn dead_letter(now: OffsetDateTime) -> Letter {
+    fn dead_letter(now: OffsetDateTime) -> DeadLetter {
         let message = Message::new("x").with_id("evt-1").with_type("order.created").with_key("k-1");
         let consumer = ConsumerName::new("billing").unwrap();
         let mut diagnostics = Diagnostics::new(consumer, FailureClass::Poison, "broken");
         diagnostics.message_id = Some("evt-1".to_owned());
         diagnostics.last_failed_at = Some(now - 2 * HOUR);
-        Letter::of(&diagnostics.park(&message, Destination::new("dead")).message)
+        DeadLetter::of(&diagnostics.dead_letter(&message, Destination::new("dead")).message)
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
         ] {
             assert_eq!(filter.matches(&dead_letter, now), matches, "{filter:?}");
         }
-        let unknown = Letter::of(&Message::new("x"));
+        let unknown = DeadLetter::of(&Message::new("x"));
         assert!(
             !all().older_than(HOUR).matches(&unknown, now) && !all().newer_than(HOUR).matches(&unknown, now)
         );

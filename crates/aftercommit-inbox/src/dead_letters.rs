@@ -1,16 +1,20 @@
-//! Inspects, replays and discards a consumer's dead letters.
+//! Inspects, replays and discards dead letters.
+//!
+//! [`StoredFailures`] has those in the database, together with the messages that wait there, and [`DeadLetters`] those at a broker. Both
+//! run a [`Bulk`] operation. The crate `aftercommit-admin` adds the audit log.
 
 pub(crate) mod browsing;
 mod bulk;
+pub(crate) mod dead_letter;
 mod error;
 mod filter;
 mod inbox;
-pub(crate) mod letter;
 pub(crate) mod objection;
 mod order;
 mod pipeline;
 pub(crate) mod reader;
 mod skipped;
+pub(crate) mod stored;
 pub(crate) mod summary;
 pub(crate) mod taking;
 
@@ -19,15 +23,15 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
 
-pub use crate::failures::admin::FailureEntry;
-pub use crate::failures::{Query, State, StoredFailures};
+pub use crate::failures::State;
 pub(crate) use browsing::{Browsing, Seen};
 pub use bulk::{Bulk, IfHandled};
-pub use error::LettersError;
+pub use dead_letter::DeadLetter;
+pub use error::DeadLetterError;
 pub use filter::DeadLetterFilter;
-pub use letter::Letter;
 pub(crate) use objection::Objection;
 pub(crate) use reader::End;
+pub use stored::{FailureEntry, Query, StoredFailures};
 pub use summary::Outcome;
 pub(crate) use summary::{Incomplete, Summary};
 pub(crate) use taking::Taking;
@@ -57,7 +61,7 @@ const MEMORY_BUDGET: usize = 1 << 30;
 /// #     store: impl aftercommit_inbox::InboxStore,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// use aftercommit_core::FailureClass;
-/// use aftercommit_inbox::letters::{DeadLetters, DeadLetterFilter};
+/// use aftercommit_inbox::dead_letters::{DeadLetters, DeadLetterFilter};
 ///
 /// let letters = DeadLetters::new(broker, subscription).inbox(store);
 /// let mut taking = letters.take(&DeadLetterFilter::new().class(FailureClass::Invariant)).await?;
@@ -116,7 +120,7 @@ impl DeadLetters {
     /// as long before the first dead letter.
     ///
     /// While some remain ([`Source::backlog`](aftercommit_core::Source::backlog)), the scan continues, and fails with
-    /// [`LettersError::Stalled`] after a minute without a delivery. If the broker cannot report its backlog, this
+    /// [`DeadLetterError::Stalled`] after a minute without a delivery. If the broker cannot report its backlog, this
     /// timeout ends the scan. A scan also waits up to a minute for another reader to finish.
     #[must_use]
     pub const fn idle_timeout(mut self, time: Duration) -> Self {
@@ -135,15 +139,15 @@ impl DeadLetters {
     /// Starts a read-only scan, which removes no dead letter.
     ///
     /// # Errors
-    /// [`LettersError::Broker`] if the dead letters cannot be opened.
+    /// [`DeadLetterError::Broker`] if the dead letters cannot be opened.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn browse(&self, filter: &DeadLetterFilter) -> Result<Browsing, LettersError> {
+    pub async fn browse(&self, filter: &DeadLetterFilter) -> Result<Browsing, DeadLetterError> {
         Ok(Browsing { reader: self.open(filter, filter.browsing_window()).await? })
     }
 
-    async fn open(&self, filter: &DeadLetterFilter, window: usize) -> Result<Reader, LettersError> {
+    async fn open(&self, filter: &DeadLetterFilter, window: usize) -> Result<Reader, DeadLetterError> {
         let mut subscription = self.subscription.clone();
         // The same for every scan: a quorum queue puts what one reader releases behind what an earlier one released.
         subscription.prefetch = Some(self.max_skipped.max(1));

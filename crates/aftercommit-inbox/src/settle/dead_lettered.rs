@@ -10,7 +10,7 @@ use crate::panic::catch;
 /// A dead-lettered message, as passed to [`Consumer::on_dead_letter`](crate::Consumer::on_dead_letter).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Parked {
+pub struct DeadLettered {
     /// The consumer that dead-lettered it.
     pub consumer: ConsumerName,
     /// The id that deduplication used, if there was one.
@@ -25,10 +25,10 @@ pub struct Parked {
     pub place: Destination,
 }
 
-pub(crate) type OnDeadLetter = Arc<dyn Fn(&Parked) + Send + Sync>;
+pub(crate) type OnDeadLetter = Arc<dyn Fn(&DeadLettered) + Send + Sync>;
 
 pub(crate) fn notify(on_dead_letter: &OnDeadLetter, diagnostics: &Diagnostics, place: &Destination) {
-    let parked = Parked {
+    let dead_lettered = DeadLettered {
         consumer: diagnostics.consumer.clone(),
         message_id: diagnostics.message_id.clone(),
         class: diagnostics.class,
@@ -36,7 +36,7 @@ pub(crate) fn notify(on_dead_letter: &OnDeadLetter, diagnostics: &Diagnostics, p
         error: diagnostics.error.clone(),
         place: place.clone(),
     };
-    if let Err(panic) = catch(|| on_dead_letter(&parked)) {
+    if let Err(panic) = catch(|| on_dead_letter(&dead_lettered)) {
         tracing::error!(panic, "on_dead_letter callback panicked");
     }
 }

@@ -7,7 +7,7 @@ use sqlx::PgPool;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::super::notifier::{PgNotifier, Subjects};
+use crate::dialect::postgres::notifier::{PgNotifier, Subjects};
 
 /// Queues share these channels by a hash of their names, so a busy queue wakes few idle ones.
 const CHANNELS: usize = Subjects::BITS as usize;

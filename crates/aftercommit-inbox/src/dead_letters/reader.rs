@@ -7,9 +7,9 @@ use aftercommit_core::{Backlog, Batch, Capabilities, Delivery, Message, Order, S
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::error::LettersError;
+use super::dead_letter::DeadLetter;
+use super::error::DeadLetterError;
 use super::filter::DeadLetterFilter;
-use super::letter::Letter;
 use super::order;
 use crate::environment;
 
@@ -108,7 +108,7 @@ impl Reader {
     }
 
     /// Returns the next dead letter, whether or not it matches the filter. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Entry>, LettersError> {
+    pub(super) async fn next(&mut self) -> Result<Option<Entry>, DeadLetterError> {
         loop {
             let next = self.next_received();
             if next.is_some() || self.end.is_some() {
@@ -150,8 +150,8 @@ impl Reader {
     }
 
     /// Returns the diagnostics if the filter matches, and counts the match against the limit.
-    pub(super) fn select(&mut self, delivery: &Delivery) -> Option<Letter> {
-        let letter = Letter::of(&delivery.message);
+    pub(super) fn select(&mut self, delivery: &Delivery) -> Option<DeadLetter> {
+        let letter = DeadLetter::of(&delivery.message);
         let is_match = self.filter.matches(&letter, environment::now_utc());
         self.found += usize::from(is_match);
         is_match.then_some(letter)
@@ -166,7 +166,7 @@ impl Reader {
         self.is_drained && matches!(self.end, Some(End::Silence))
     }
 
-    pub(super) async fn close(self) -> Result<(), LettersError> {
+    pub(super) async fn close(self) -> Result<(), DeadLetterError> {
         Ok(self.source.close().await?)
     }
 
@@ -195,7 +195,7 @@ impl Reader {
         self.unsettled >= self.capabilities().prefetch
     }
 
-    async fn sort(&mut self) -> Result<(), LettersError> {
+    async fn sort(&mut self) -> Result<(), DeadLetterError> {
         self.sorted = if self.window == 0 {
             std::mem::take(&mut self.unsorted).into()
         } else {
@@ -209,7 +209,7 @@ impl Reader {
     }
 
     /// Receives until the window is full (`false`) or only new dead letters can follow (`true`).
-    async fn read_ahead(&mut self) -> Result<bool, LettersError> {
+    async fn read_ahead(&mut self) -> Result<bool, DeadLetterError> {
         let began = Instant::now();
         let began_at = environment::now_utc();
         let mut wait = TICK;
@@ -227,7 +227,7 @@ impl Reader {
             let idle = since.elapsed();
             match self.backlog().await? {
                 Backlog::Remaining if idle >= STALL_TIMEOUT.max(self.idle_timeout) => {
-                    return Err(LettersError::Stalled { idle });
+                    return Err(DeadLetterError::Stalled { idle });
                 }
                 Backlog::Remaining => {}
                 Backlog::Unknown if idle < READ_AHEAD_IDLE => {}
@@ -238,16 +238,16 @@ impl Reader {
         Ok(false)
     }
 
-    async fn backlog(&mut self) -> Result<Backlog, LettersError> {
+    async fn backlog(&mut self) -> Result<Backlog, DeadLetterError> {
         let backlog =
-            timeout(STALL_TIMEOUT, self.source.backlog()).await.map_err(|_| LettersError::Away {
+            timeout(STALL_TIMEOUT, self.source.backlog()).await.map_err(|_| DeadLetterError::Away {
                 reason: format!("the broker did not report its backlog within {STALL_TIMEOUT:?}"),
             })?;
         self.is_drained = matches!(backlog, Ok(Backlog::Drained));
         Ok(backlog?)
     }
 
-    async fn receive(&mut self) -> Result<(), LettersError> {
+    async fn receive(&mut self) -> Result<(), DeadLetterError> {
         if self.is_full() {
             self.end = Some(if self.backlog().await? == Backlog::Drained { End::Silence } else { End::Full });
             return Ok(());
@@ -266,7 +266,7 @@ impl Reader {
                     self.admit(batch?);
                     return Ok(());
                 }
-                waited = wait_idle(&health, idle_timeout) => waited.map_err(|reason| LettersError::Away { reason })?,
+                waited = wait_idle(&health, idle_timeout) => waited.map_err(|reason| DeadLetterError::Away { reason })?,
             }
             // A throttled broker is idle too, so the timeout decides only where the broker cannot be asked.
             let idle = since.elapsed();
@@ -275,7 +275,7 @@ impl Reader {
                 return Ok(());
             }
             if idle >= STALL_TIMEOUT {
-                return Err(LettersError::Stalled { idle });
+                return Err(DeadLetterError::Stalled { idle });
             }
         }
     }

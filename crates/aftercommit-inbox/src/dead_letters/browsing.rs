@@ -2,8 +2,8 @@ use std::sync::Arc;
 
 use aftercommit_core::Message;
 
-use super::error::LettersError;
-use super::letter::Letter;
+use super::dead_letter::DeadLetter;
+use super::error::DeadLetterError;
 use super::reader::{End, Entry, Reader};
 
 /// A read-only scan of dead letters.
@@ -16,7 +16,7 @@ pub struct Browsing {
 #[non_exhaustive]
 pub struct Seen {
     /// Its diagnostics.
-    pub letter: Letter,
+    pub letter: DeadLetter,
     /// Its message, including the dead-letter headers.
     pub message: Arc<Message>,
 }
@@ -25,11 +25,11 @@ impl Browsing {
     /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors
-    /// [`LettersError::Away`], [`LettersError::Stalled`], [`LettersError::Source`].
+    /// [`DeadLetterError::Away`], [`DeadLetterError::Stalled`], [`DeadLetterError::Source`].
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Seen>, LettersError> {
+    pub async fn next(&mut self) -> Result<Option<Seen>, DeadLetterError> {
         while let Some(Entry { delivery, .. }) = self.reader.next().await? {
             // The delivery is left unsettled, so closing the source releases it.
             if let Some(letter) = self.reader.select(&delivery) {
@@ -54,11 +54,11 @@ impl Browsing {
     /// Ends the scan and releases all dead letters.
     ///
     /// # Errors
-    /// [`LettersError::Source`] if closing the source fails.
+    /// [`DeadLetterError::Source`] if closing the source fails.
     ///
     /// # Cancel safety
     /// Cancel safe: the dead letters are released in any case.
-    pub async fn close(self) -> Result<(), LettersError> {
+    pub async fn close(self) -> Result<(), DeadLetterError> {
         self.reader.close().await
     }
 }

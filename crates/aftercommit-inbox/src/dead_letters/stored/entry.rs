@@ -12,9 +12,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Cursor;
+use crate::dead_letters::{DeadLetter, Seen};
 use crate::environment;
 use crate::failures::State;
-use crate::letters::{Letter, Seen};
 
 /// The result of [`StoredFailures::list`](super::StoredFailures::list).
 #[derive(Clone, Debug, Serialize)]
@@ -31,12 +31,12 @@ pub struct Page {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FailureEntry {
-    /// The row's id, which is also its [`Letter::position`]. 0 for a dead letter at a broker.
+    /// The row's id, which is also its [`DeadLetter::position`]. 0 for a dead letter at a broker.
     #[serde(skip)]
     pub row: i64,
     /// Its diagnostics.
     #[serde(flatten)]
-    pub letter: Letter,
+    pub letter: DeadLetter,
     /// The queue or topic that its consumer reads.
     pub source: String,
     /// Its state.
@@ -52,7 +52,7 @@ pub struct FailureEntry {
 impl FailureEntry {
     /// Creates the entry of a dead letter.
     #[must_use]
-    pub fn new(letter: Letter, source: impl Into<String>) -> Self {
+    pub fn new(letter: DeadLetter, source: impl Into<String>) -> Self {
         Self { row: 0, letter, source: source.into(), state: State::Dead, stored_at: None, due_at: None }
     }
 }
@@ -123,7 +123,7 @@ impl HistoryItem {
 
     /// Describes the failure that a dead letter records, if any.
     #[must_use]
-    pub fn last_failure(letter: &Letter) -> Option<Self> {
+    pub fn last_failure(letter: &DeadLetter) -> Option<Self> {
         let class = Some(letter.class?.to_string());
         Some(Self {
             at: rfc3339(letter.last_failed_at),
@@ -135,7 +135,7 @@ impl HistoryItem {
     }
 }
 
-impl Serialize for Letter {
+impl Serialize for DeadLetter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (origin, (key, key_form)) = (self.origin.as_ref(), self.key.as_deref().map(encode).unzip());
         let (ordering_key, ordering_key_form) = self.ordering_key.as_deref().map(encode).unzip();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
+use crate::dead_letters::DeadLetterFilter;
 use crate::failures::State;
-use crate::letters::DeadLetterFilter;
 
 /// Selects stored messages. The default selects the dead letters of all consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,16 +9,16 @@ use scopeguard::ScopeGuard;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, FromRow, Row as _};
 
-use super::super::driver::with_timeout;
-use super::super::prepared::Literal;
-use super::super::proof::HAS_STANDBYS;
-use super::super::servers::address;
-use super::super::statements::timeouts;
-use super::super::store::closed_on_drop;
-use super::super::warnings::{self, Warned};
 use super::wake_ups::WakeUps;
 use super::{Config, error, schema};
 use crate::PgInbox;
+use crate::dialect::postgres::driver::with_timeout;
+use crate::dialect::postgres::prepared::Literal;
+use crate::dialect::postgres::proof::HAS_STANDBYS;
+use crate::dialect::postgres::servers::address;
+use crate::dialect::postgres::statements::timeouts;
+use crate::dialect::postgres::store::closed_on_drop;
+use crate::dialect::postgres::warnings::{self, Warned};
 use crate::names::quoted;
 use crate::url::PgUrl;
 

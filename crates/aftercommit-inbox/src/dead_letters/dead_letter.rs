@@ -11,7 +11,7 @@ use time::format_description::well_known::Rfc3339;
 /// have published the dead letter.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Letter {
+pub struct DeadLetter {
     /// The message's inbox id, or `None` if it has no usable id.
     pub message_id: Option<MessageId>,
     /// The event type.
@@ -47,7 +47,7 @@ pub struct Letter {
     pub size: Option<usize>,
 }
 
-impl Letter {
+impl DeadLetter {
     /// Reads the diagnostics from a dead letter's headers.
     #[must_use]
     pub fn of(message: &Message) -> Self {
@@ -106,12 +106,12 @@ mod tests {
 
     use super::*;
 
-    fn dead_letter(message: &Message, id: Option<&str>) -> Letter {
+    fn dead_letter(message: &Message, id: Option<&str>) -> DeadLetter {
         let consumer = ConsumerName::new("billing").unwrap();
         let mut diagnostics = Diagnostics::new(consumer, FailureClass::Invariant, "no such order");
         diagnostics.message_id = id.map(str::to_owned);
         diagnostics.first_failed_at = Some(OffsetDateTime::UNIX_EPOCH);
-        Letter::of(&diagnostics.park(message, Destination::new("dead")).message)
+        DeadLetter::of(&diagnostics.dead_letter(message, Destination::new("dead")).message)
     }
 
     #[test]
@@ -141,8 +141,8 @@ mod tests {
             "a:7"
         );
         assert_eq!(dead_letter(&Message::new("").with_id("native"), None).message_id, None);
-        let foreign = Letter::of(&Message::new("").with_id("evt-1"));
+        let foreign = DeadLetter::of(&Message::new("").with_id("evt-1"));
         assert_eq!(foreign.message_id.unwrap().as_str(), "evt-1");
-        assert_eq!(Letter::of(&Message::default()).size, None);
+        assert_eq!(DeadLetter::of(&Message::default()).size, None);
     }
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use time::OffsetDateTime;
 
-use super::letter::Letter;
+use super::dead_letter::DeadLetter;
 use crate::environment;
 
 /// A reason not to replay a dead letter.
@@ -49,7 +49,7 @@ impl Objection {
 
 /// What the inbox objects to. Read `pruned_through` after `has_record`, so that a prune in between is seen.
 pub(crate) fn of_inbox(
-    letter: &Letter,
+    letter: &DeadLetter,
     has_record: bool,
     retention: Duration,
     pruned_through: Option<OffsetDateTime>,

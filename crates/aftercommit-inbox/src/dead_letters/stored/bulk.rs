@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{FailureEntry, Query, Span, StoredFailures};
 use crate::audit::Discarded;
+use crate::dead_letters::{Bulk, DeadLetter, End, Incomplete, Objection, Outcome, Summary, objection};
 use crate::failures::State;
-use crate::letters::{Bulk, End, Incomplete, Letter, Objection, Outcome, Summary, objection};
 
 /// How often a conflict is retried; the backoff totals about 10 s.
 const MAX_CONFLICTS: u32 = 16;
@@ -32,7 +32,7 @@ impl StoredFailures {
         &self,
         query: &Query,
         bulk: &Bulk,
-        progress: impl FnMut(&Letter, Outcome, &Summary),
+        progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
         let mut run = Run { failures: self, query, bulk, summary, blocked: BTreeSet::new() };
@@ -49,7 +49,7 @@ impl StoredFailures {
         let mut run =
             Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
         let mut kept = BTreeMap::new();
-        let collect = |letter: &Letter, outcome: Outcome, _: &Summary| {
+        let collect = |letter: &DeadLetter, outcome: Outcome, _: &Summary| {
             let row = letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());
             if let (Some(row), Outcome::Kept(objection)) = (row, outcome) {
                 kept.insert(row, objection);
@@ -73,7 +73,7 @@ impl Run<'_> {
     /// Returns `None` if it was stopped.
     async fn process(
         &mut self,
-        mut progress: impl FnMut(&Letter, Outcome, &Summary),
+        mut progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Option<End>, StoreError> {
         let store = &self.failures.store;
         let query = self.query;

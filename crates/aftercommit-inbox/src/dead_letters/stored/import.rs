@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use super::StoredFailures;
 use super::bulk::retry_conflicts;
+use crate::dead_letters::{DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, End, Seen};
 use crate::failures::{Record, Scope};
 use crate::lane::generated_id;
-use crate::letters::{DeadLetterFilter, DeadLetters, End, Letter, LettersError, Seen};
 
 /// The totals of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -37,7 +37,7 @@ impl StoredFailures {
     /// `progress` receives the totals after each commit. They are replayed before the dead letters that the consumer has stored.
     ///
     /// # Errors
-    /// [`LettersError`] if the broker or the database fails, or if commits are not durable. Nothing is lost.
+    /// [`DeadLetterError`] if the broker or the database fails, or if commits are not durable. Nothing is lost.
     ///
     /// # Cancel safety
     /// Cancel safe. A dead letter that was stored and not acknowledged gets no second row, unless it has no id, failure time or position.
@@ -47,7 +47,7 @@ impl StoredFailures {
         filter: &DeadLetterFilter,
         stop: &CancellationToken,
         progress: impl Fn(&Imported),
-    ) -> Result<Imported, LettersError> {
+    ) -> Result<Imported, DeadLetterError> {
         self.store.check_import().await?;
         let Some(mut taking) = stop.run_until_cancelled(letters.take(filter)).await.transpose()? else {
             return Ok(Imported::default());
@@ -67,7 +67,7 @@ impl StoredFailures {
             imported.fetch_add(new, Ordering::Relaxed);
             duplicates.fetch_add(batch.len() as u64 - new, Ordering::Relaxed);
             progress(&totals());
-            Ok::<_, LettersError>(())
+            Ok::<_, DeadLetterError>(())
         });
         let transferred = stop.run_until_cancelled(transferred).await.transpose();
         let finished = Imported { end: taking.end(), complete: taking.is_complete(), ..totals() };
@@ -103,7 +103,7 @@ fn record(scope: &Scope, Seen { letter, message: dead_letter }: &Seen) -> Record
 
 /// Identifies a dead letter without an id by where and when it failed. Returns `None` if neither is known, because equal messages
 /// must not share a row.
-fn failure_id(letter: &Letter, message: &Message) -> Option<MessageId> {
+fn failure_id(letter: &DeadLetter, message: &Message) -> Option<MessageId> {
     let failed_at = letter.last_failed_at.or(letter.first_failed_at);
     let origin = &message.origin;
     if failed_at.is_none() && origin.position.is_none() {

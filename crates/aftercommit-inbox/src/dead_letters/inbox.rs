@@ -6,8 +6,8 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, MessageId};
 use async_trait::async_trait;
 
-use super::{Letter, Objection, objection};
-use crate::failures::admin::retry_conflicts;
+use super::{DeadLetter, Objection, objection};
+use crate::dead_letters::stored::retry_conflicts;
 use crate::store::{InboxStore, Session as _, StoreError};
 
 /// A type-erased inbox of one consumer.
@@ -17,11 +17,11 @@ pub(super) trait AnyInbox: Send + Sync {
     /// Returns a result for each dead letter.
     async fn objections(
         &self,
-        letters: &[&Letter],
+        letters: &[&DeadLetter],
         retention: Duration,
     ) -> Result<Vec<Option<Objection>>, StoreError>;
     /// Deletes the attempts of both, so that a replayed message has all of its own, and the leases of the discarded ones.
-    async fn reset(&self, replayed: &[&Letter], discarded: &[&Letter]) -> Result<(), StoreError>;
+    async fn reset(&self, replayed: &[&DeadLetter], discarded: &[&DeadLetter]) -> Result<(), StoreError>;
 }
 
 pub(super) struct StoreInbox<S> {
@@ -37,7 +37,7 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
 
     async fn objections(
         &self,
-        letters: &[&Letter],
+        letters: &[&DeadLetter],
         retention: Duration,
     ) -> Result<Vec<Option<Objection>>, StoreError> {
         let Some(ids) = ids(letters) else { return Ok(vec![None; letters.len()]) };
@@ -54,7 +54,7 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
         Ok(objections.collect())
     }
 
-    async fn reset(&self, replayed: &[&Letter], discarded: &[&Letter]) -> Result<(), StoreError> {
+    async fn reset(&self, replayed: &[&DeadLetter], discarded: &[&DeadLetter]) -> Result<(), StoreError> {
         let Self { store, consumer } = self;
         let Some(all) = ids(&[replayed, discarded].concat()) else { return Ok(()) };
         retry_conflicts(|| async { store.open().await?.forget_attempts_of(consumer, &all).await }).await?;
@@ -65,7 +65,7 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
 }
 
 /// The ids, if there are any, sorted and distinct as the store requires.
-fn ids<'a>(letters: &[&'a Letter]) -> Option<Vec<&'a MessageId>> {
+fn ids<'a>(letters: &[&'a DeadLetter]) -> Option<Vec<&'a MessageId>> {
     let ids = BTreeSet::from_iter(letters.iter().filter_map(|letter| letter.message_id.as_ref()));
     (!ids.is_empty()).then(|| Vec::from_iter(ids))
 }

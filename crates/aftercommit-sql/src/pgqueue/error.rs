@@ -4,8 +4,8 @@ use std::error::Error as _;
 
 use aftercommit_core::{BrokerError, Fault, StoreError};
 
-use super::super::fault;
 use super::PRODUCT;
+use crate::dialect::postgres::fault;
 
 const UNDEFINED_TABLE: &str = "42P01";
 const INSUFFICIENT_PRIVILEGE: &str = "42501";

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::error::LettersError;
+use super::error::DeadLetterError;
 use super::objection::Objection;
 use super::reader::End;
 
@@ -17,7 +17,7 @@ pub enum Outcome {
     /// It remains queued, for this reason.
     Kept(Objection),
     /// It remains queued, because the broker refuses this message. The run continues with other keys.
-    Failed(LettersError),
+    Failed(DeadLetterError),
     /// It remains queued, because of the error that ends the run.
     Stopped,
 }
@@ -63,5 +63,5 @@ pub struct Incomplete {
     pub summary: Summary,
     /// The error.
     #[source]
-    pub error: LettersError,
+    pub error: DeadLetterError,
 }

@@ -5,10 +5,10 @@ use aftercommit_core::driver::facts::process_name;
 use aftercommit_core::driver::{chain, inert};
 use uuid::Uuid;
 
-use super::super::prepared::Literal;
 use super::client::{Client, text};
 use super::error::unless_unmigrated;
 use super::publisher;
+use crate::dialect::postgres::prepared::Literal;
 
 pub(super) const CLOSED: &str =
     "the broker is closed to publishers, because its services have moved to another";

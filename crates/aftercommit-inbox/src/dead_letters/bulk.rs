@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::taking::fingerprint;
 use super::{
-    DeadLetterFilter, DeadLetters, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen,
-    Summary, Taking, pipeline,
+    DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, Incomplete, MAX_BATCH, Objection, Outcome,
+    Seen, Summary, Taking, pipeline,
 };
 use crate::audit::{DiscardLog, Discarded};
 use crate::evidence::EvidenceKind;
@@ -75,7 +75,7 @@ impl Bulk {
         self
     }
 
-    /// In a database, a replay keeps these rows, such as the [overtaken](crate::failures::FailureAdmin::overtaken) ones.
+    /// In a database, a replay keeps these rows, such as the [overtaken](crate::dead_letters::stored::FailureAdmin::overtaken) ones.
     #[must_use]
     pub fn keep(self, rows: BTreeMap<i64, Objection>) -> Self {
         Self { kept: rows, ..self }
@@ -144,7 +144,7 @@ impl DeadLetters {
     /// Replays or discards every dead letter that matches. `progress` receives each one, its outcome and the totals so far.
     ///
     /// # Errors
-    /// [`Incomplete`] after an error that is not [specific to one dead letter](LettersError::is_of_one_letter).
+    /// [`Incomplete`] after an error that is not [specific to one dead letter](DeadLetterError::is_of_one_dead_letter).
     ///
     /// # Cancel safety
     /// If cancelled, replayed dead letters may remain queued. [`Bulk::stop_on`] avoids that.
@@ -153,7 +153,7 @@ impl DeadLetters {
         &self,
         filter: &DeadLetterFilter,
         bulk: &Bulk,
-        progress: impl FnMut(&Letter, Outcome, &Summary),
+        progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
         match bulk.stop.run_until_cancelled(self.take(filter)).await {
@@ -176,7 +176,7 @@ impl Taking {
     pub async fn run(
         self,
         bulk: &Bulk,
-        progress: impl FnMut(&Letter, Outcome, &Summary),
+        progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
         let mut run = Run { taking: self, bulk, summary, blocked: BTreeSet::new() };
@@ -202,8 +202,8 @@ struct Run<'a> {
 impl Run<'_> {
     async fn process(
         &mut self,
-        mut progress: impl FnMut(&Letter, Outcome, &Summary),
-    ) -> Result<(), LettersError> {
+        mut progress: impl FnMut(&DeadLetter, Outcome, &Summary),
+    ) -> Result<(), DeadLetterError> {
         let (max, interval) = self.bulk.pace();
         let mut size = FIRST_BATCH.min(max);
         let mut due = Instant::now();
@@ -230,7 +230,7 @@ impl Run<'_> {
     }
 
     /// Returns the intended outcome of each dead letter.
-    async fn plan(&mut self, batch: &[Seen]) -> Result<Vec<Outcome>, LettersError> {
+    async fn plan(&mut self, batch: &[Seen]) -> Result<Vec<Outcome>, DeadLetterError> {
         let DeadLetters { inbox, retention, .. } = &self.taking.dead_letters;
         let letters = Vec::from_iter(batch.iter().map(|seen| &seen.letter));
         let objections = match inbox {
@@ -248,7 +248,7 @@ impl Run<'_> {
     }
 
     /// Sets each outcome once it is certain.
-    async fn apply(&mut self, batch: &[Seen], outcomes: &mut [Outcome]) -> Result<(), LettersError> {
+    async fn apply(&mut self, batch: &[Seen], outcomes: &mut [Outcome]) -> Result<(), DeadLetterError> {
         let mut replays = Vec::new();
         let mut discards = Vec::new();
         for (index, planned) in self.plan(batch).await?.into_iter().enumerate() {
@@ -276,9 +276,9 @@ impl Run<'_> {
         let mut failure = None;
         discards.into_iter().for_each(|index| removals[index] = Some(EvidenceKind::Discarded));
         for (index, result) in replays.into_iter().zip(published) {
-            match result.map(|result| result.map_err(LettersError::NotSent)) {
-                Some(Ok(receipt)) => removals[index] = Some(EvidenceKind::Parked(receipt)),
-                Some(Err(error)) if error.is_of_one_letter() => {
+            match result.map(|result| result.map_err(DeadLetterError::NotSent)) {
+                Some(Ok(receipt)) => removals[index] = Some(EvidenceKind::Published(receipt)),
+                Some(Err(error)) if error.is_of_one_dead_letter() => {
                     self.blocked.extend(batch[index].letter.ordering_key.clone());
                     outcomes[index] = Outcome::Failed(error);
                 }
@@ -292,7 +292,7 @@ impl Run<'_> {
             outcomes.iter_mut().zip(removals).filter_map(|(outcome, removal)| Some((outcome, removal?)));
         for ((outcome, removal), acked) in removed.zip(acked) {
             match (acked, removal) {
-                (Ok(()), EvidenceKind::Parked(_)) => *outcome = Outcome::Replayed,
+                (Ok(()), EvidenceKind::Published(_)) => *outcome = Outcome::Replayed,
                 (Ok(()), _) => *outcome = Outcome::Discarded,
                 (Err(error), _) => failure = failure.or(Some(error)),
             }

@@ -22,7 +22,7 @@ pub use stats::{Backlog, Cause, Stats, StatsBuilder};
 pub use store::{FailureAdmin, Matches};
 
 use crate::InboxStore;
-use crate::letters::{BATCH_BYTES, DEFAULT_RETENTION, MAX_BATCH};
+use crate::dead_letters::{BATCH_BYTES, DEFAULT_RETENTION, MAX_BATCH};
 
 const DEFAULT_LIMIT: usize = 100;
 
@@ -30,7 +30,7 @@ const DEFAULT_LIMIT: usize = 100;
 ///
 /// ```no_run
 /// # async fn example(store: impl aftercommit_inbox::InboxStore) -> Result<(), Box<dyn std::error::Error>> {
-/// use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
+/// use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 ///
 /// let failures = StoredFailures::new(&store)?;
 /// let timeouts = Query::new(DeadLetterFilter::new().error("timed out")).consumer("billing");
@@ -67,7 +67,7 @@ impl StoredFailures {
         Self { store, retention: DEFAULT_RETENTION }
     }
 
-    /// As [`DeadLetters::retention`](crate::letters::DeadLetters::retention). Default: 7 days.
+    /// As [`DeadLetters::retention`](crate::dead_letters::DeadLetters::retention). Default: 7 days.
     #[must_use]
     pub const fn retention(mut self, age: std::time::Duration) -> Self {
         self.retention = age;

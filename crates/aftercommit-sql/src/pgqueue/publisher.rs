@@ -13,10 +13,10 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::super::prepared::Literal;
 use super::client::{Client, array};
 use super::error::unless_unmigrated;
 use super::handover::{CLOSED, REOPEN, Registration};
+use crate::dialect::postgres::prepared::Literal;
 
 /// Publishers take turns with this lock, so positions commit in their order, and a closed broker gets no further message.
 pub(super) const LOCK: &str = "publishers";

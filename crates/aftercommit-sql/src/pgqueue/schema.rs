@@ -4,21 +4,21 @@ use aftercommit_core::{ConfigError, Fault, Finding, StoreError};
 use scopeguard::ScopeGuard;
 use sqlx::{AssertSqlSafe, FromRow};
 
-use super::super::driver::with_timeout;
-use super::super::installation::first_named;
-use super::super::migrate::if_missing;
-use super::super::store::closed_on_drop;
-use super::super::{check, grants};
 use super::client::{Client, text};
 use super::error::{self, unless_unmigrated};
 use crate::PgInbox;
+use crate::dialect::postgres::driver::with_timeout;
+use crate::dialect::postgres::installation::first_named;
+use crate::dialect::postgres::migrate::if_missing;
+use crate::dialect::postgres::store::closed_on_drop;
+use crate::dialect::postgres::{check, grants};
 use crate::names::{Name, quoted};
 
 const VERSION: i32 = 1;
 
 macro_rules! tables {
     ($($name:literal),+) => {
-        [$((concat!("aftercommit_queue_", $name), include_str!(concat!("../../../../migrations/postgres/queue/", $name, ".sql")))),+]
+        [$((concat!("aftercommit_queue_", $name), include_str!(concat!("../../migrations/postgres/queue/", $name, ".sql")))),+]
     };
 }
 
@@ -51,7 +51,7 @@ fn script(schema: &str) -> String {
         "{tables}INSERT INTO aftercommit_queue_broker (version) VALUES ({VERSION}) ON CONFLICT DO NOTHING;\n"
     );
     let steps = grants::around(&steps, &TABLES.map(|(table, _)| table));
-    format!(include_str!("../../../../migrations/postgres/script.sql"), schema = schema, steps = steps)
+    format!(include_str!("../../migrations/postgres/script.sql"), schema = schema, steps = steps)
         .replace("{versions}", "aftercommit_queue_broker")
 }
 

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::{Backlog, Cursor, Detail, FailureEntry, Query, Span, Stats};
+use crate::dead_letters::{DeadLetter, Objection};
 use crate::failures::{Record, Scope, State};
-use crate::letters::{Letter, Objection};
 
 /// What [`StoredFailures`](super::StoredFailures) needs from a store. The methods ignore [`Query::limit`].
 ///
@@ -75,7 +75,7 @@ pub trait FailureAdmin: Send + Sync {
     ) -> Result<Vec<i64>, StoreError>;
 
     /// Stores dead letters durably, behind earlier imports and ahead of all other rows. Returns how many had no row yet.
-    async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError>;
+    async fn import(&self, scope: &Scope, letters: &[(Record, DeadLetter)]) -> Result<u64, StoreError>;
 
     /// As [`InboxStore::check`](crate::InboxStore::check). An import acknowledges messages, so its commits must be as durable as a consumer's.
     async fn check_import(&self) -> Result<(), StoreError>;

@@ -5,7 +5,7 @@ use aftercommit_core::{BrokerError, PublishError, SettleError, SourceError, Stor
 /// An error in an operation on dead letters. The affected dead letter remains queued.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum LettersError {
+pub enum DeadLetterError {
     /// The dead letters could not be opened.
     #[error("failed to open the dead letters")]
     Broker(#[from] BrokerError),
@@ -40,7 +40,7 @@ pub enum LettersError {
     NotSettled(#[source] SettleError),
 }
 
-impl LettersError {
+impl DeadLetterError {
     /// Whether the same call may succeed later without a configuration change.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
@@ -54,7 +54,7 @@ impl LettersError {
 
     /// Whether the error affects only one dead letter, so that the scan can continue with the next.
     #[must_use]
-    pub const fn is_of_one_letter(&self) -> bool {
+    pub const fn is_of_one_dead_letter(&self) -> bool {
         matches!(self, Self::NotSent(error) if !error.is_retryable())
     }
 }

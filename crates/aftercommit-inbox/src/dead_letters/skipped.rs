@@ -13,7 +13,7 @@ use aftercommit_core::driver::dead_letter::order;
 use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use futures_util::future::join_all;
 
-use super::error::LettersError;
+use super::error::DeadLetterError;
 use super::reader::{Entry, Reader};
 use crate::evidence::{Evidence, EvidenceKind, settle};
 
@@ -54,7 +54,7 @@ impl Skipped {
         rank: u64,
         publisher: &dyn Publisher,
         reader: &mut Reader,
-    ) -> Result<(), LettersError> {
+    ) -> Result<(), DeadLetterError> {
         loop {
             let mut bytes = 0;
             let group = self.by_rank.range(..rank).take(GROUP).take_while(|(_, entry)| {
@@ -78,7 +78,7 @@ impl Skipped {
                         reader.settled();
                         let Some(receipt) = receipt else { continue };
                         reader.copied(receipt.position.clone());
-                        let evidence = Evidence::new(&delivery, EvidenceKind::Parked(receipt));
+                        let evidence = Evidence::new(&delivery, EvidenceKind::Published(receipt));
                         acks.push(settle(delivery, evidence));
                     }
                     Err(error) => {
@@ -89,10 +89,10 @@ impl Skipped {
             // The dead letters that were copied are acknowledged even if another copy has failed.
             let first_ack_error = join_all(acks).await.into_iter().find_map(Result::err);
             if let Some(error) = first_copy_error {
-                return Err(LettersError::NotMoved(error));
+                return Err(DeadLetterError::NotMoved(error));
             }
             if let Some(error) = first_ack_error {
-                return Err(LettersError::NotSettled(error));
+                return Err(DeadLetterError::NotSettled(error));
             }
             self.is_stuck = false;
         }
@@ -103,7 +103,7 @@ impl Skipped {
         &mut self,
         publisher: &dyn Publisher,
         reader: &mut Reader,
-    ) -> Result<(), LettersError> {
+    ) -> Result<(), DeadLetterError> {
         let blocks_offset =
             self.by_rank.values().chain(reader.waiting()).any(|entry| entry.arrival < self.last_removed);
         let must_move = self.has_moved || blocks_offset;

@@ -7,8 +7,8 @@ use serde::Serialize;
 use time::OffsetDateTime;
 
 use super::entry::serialize_time;
+use crate::dead_letters::DeadLetter;
 use crate::failures::cause;
-use crate::letters::Letter;
 
 /// The result of [`StoredFailures::stats`](super::StoredFailures::stats).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -31,7 +31,7 @@ pub struct Cause {
     pub consumer: String,
     /// The class.
     pub failure_class: Option<String>,
-    /// The cause. As a [filter](crate::letters::DeadLetterFilter::error), it matches all of these messages.
+    /// The cause. As a [filter](crate::dead_letters::DeadLetterFilter::error), it matches all of these messages.
     pub cause: Option<String>,
     /// The number of messages.
     pub count: u64,
@@ -71,7 +71,7 @@ pub struct StatsBuilder(BTreeMap<(String, Option<String>, Option<String>), Cause
 
 impl StatsBuilder {
     /// Counts a dead letter of this consumer.
-    pub fn add(&mut self, consumer: &str, letter: &Letter) {
+    pub fn add(&mut self, consumer: &str, letter: &DeadLetter) {
         let key = (
             consumer.to_owned(),
             letter.class.map(|class| class.to_string()),
