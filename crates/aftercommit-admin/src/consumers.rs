@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError};
 use aftercommit_inbox::driver::control::facts::Unreadable;
 use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
-use aftercommit_inbox::driver::failures::Totals;
 
 use crate::Admin;
 use crate::recording::Recording;
@@ -86,23 +85,6 @@ impl Admin {
     pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, StoreError> {
         let (reports, names) = tokio::join!(self.reports(), self.inbox.consumers());
         ConsumerReport::all(&reports?, names?)
-    }
-
-    /// Counts the stored messages of each consumer that the inbox knows. It reads an index entry of every one.
-    ///
-    /// # Errors
-    /// [`StoreError`] if a query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn stored_totals(&self) -> Result<BTreeMap<String, Totals>, StoreError> {
-        let mut totals = BTreeMap::new();
-        for name in self.inbox.consumers().await? {
-            if let Ok(consumer) = ConsumerName::new(&name) {
-                totals.insert(name, self.failure_store.totals(&consumer).await?);
-            }
-        }
-        Ok(totals)
     }
 
     /// [Pauses](aftercommit_inbox::driver::control::ConsumerControl::pause) a consumer, and completes the recording.

@@ -42,7 +42,6 @@ use aftercommit_inbox::dead_letters::StoredFailures;
 use aftercommit_inbox::driver::InboxAdmin;
 use aftercommit_inbox::driver::control::ConsumerControl;
 use aftercommit_inbox::driver::dead_letters::FailureAdmin;
-use aftercommit_inbox::driver::failures::FailureStore;
 use aftercommit_outbox::driver::Backlog;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use parking_lot::Mutex;
@@ -63,7 +62,6 @@ pub struct Admin {
     outbox: Arc<dyn Outbox>,
     failures: StoredFailures,
     failure_admin: Arc<dyn FailureAdmin>,
-    failure_store: Arc<dyn FailureStore>,
     control: Arc<dyn ConsumerControl>,
     /// The roles whose check has passed.
     passed: Arc<Mutex<HashSet<Role>>>,
@@ -83,7 +81,6 @@ impl Admin {
         Ok(Self {
             failures: StoredFailures::new(&inbox)?,
             failure_admin: inbox.failure_admin(),
-            failure_store: inbox.failure_store(),
             control: inbox.consumer_control(),
             passed: Arc::default(),
             inbox: Arc::new(inbox),

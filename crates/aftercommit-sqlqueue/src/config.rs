@@ -51,16 +51,6 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets the maximum interval between polls for messages from other processes (default 250 ms). The interval starts
-    /// at 20 ms and doubles while the queue is idle. Messages published by this process are noticed immediately.
-    ///
-    /// # Errors
-    /// [`ConfigError`] for 0 or above 1 min.
-    pub fn with_poll(mut self, longest: Duration) -> Result<Self, ConfigError> {
-        self.settings.set_poll(longest)?;
-        Ok(self)
-    }
-
     /// Sets how long a write waits for another process's write lock (default 5 s). Within a process, the first
     /// configuration that opens a file determines the value.
     ///

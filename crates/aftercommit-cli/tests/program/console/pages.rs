@@ -218,7 +218,7 @@ fn broker_storage_shows_its_command_instead_of_a_zero_count() {
         command.replace("URL", "sqlqueue:queue.db").split(' ').skip(1).chain(["--json", "--wait", "50ms"]),
     ));
     assert_eq!(printed.expect(0).json().number("total"), 2);
-    // As after a consumer of an earlier release.
+    // No consumer has recorded its activity.
     job.rows("DELETE FROM inbox_activity");
     console.shows("overview", "<dt>Dead letters</dt><dd><small>unknown");
 }
