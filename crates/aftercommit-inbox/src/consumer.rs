@@ -162,16 +162,15 @@ impl<S: InboxStore> Consumer<S> {
     /// returns an infrastructure failure only if it has sent nothing, and has no [writes](LeaseHandler::complete) of its own.
     ///
     /// ```no_run
-    /// # async fn call_billing(consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn call_billing(order: u64, consumer: &str, id: &str) -> std::io::Result<()> { Ok(()) }
     /// # fn example(store: impl aftercommit_inbox::driver::LeaseStore) {
-    /// use aftercommit_inbox::{Consumer, Handled};
-    /// use test_support::lease::on_lease;
+    /// use aftercommit_inbox::{Consumer, Lease, leased};
     ///
-    /// let handler = on_lease(|lease| async move {
-    ///     call_billing(lease.consumer().as_str(), lease.idempotency_key()).await?;
-    ///     Ok(Handled::Applied)
-    /// });
-    /// let consumer = Consumer::verified(store, handler);
+    /// async fn bill(order: u64, lease: Lease) -> std::io::Result<()> {
+    ///     call_billing(order, lease.consumer().as_str(), lease.idempotency_key()).await
+    /// }
+    ///
+    /// let consumer = Consumer::verified(store, leased(bill));
     /// # }
     /// ```
     #[must_use]
