@@ -128,7 +128,7 @@ impl<S: InboxStore> Consumer<S> {
     /// # ) -> Result<(), aftercommit_inbox::ConsumerError> {
     /// # #[derive(serde::Deserialize)] struct OrderPlaced { phone: String }
     /// # impl aftercommit_core::EventType for OrderPlaced { const TOPIC: &str = "orders"; const TYPE: &str = "order.placed"; }
-    /// use aftercommit_inbox::{Consumer, LeaseRouter, shutdown_signal};
+    /// use aftercommit_inbox::{Consumer, Lease, LeaseRouter, shutdown_signal};
     ///
     /// async fn notify(order: &OrderPlaced, lease: Lease) -> anyhow::Result<()> {
     ///     Ok(send_sms(&order.phone, lease.idempotency_key()).await?)

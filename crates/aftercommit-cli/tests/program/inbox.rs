@@ -109,7 +109,7 @@ fn old_schema_is_reported_and_migrated() {
     )
     .unwrap();
     let run = |words: &[&str]| home.run(&[words, &["--database", "sqlite:old.db"]].concat());
-    assert_prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
+    assert_prints(&run(&["inbox", "stats"]).expect(3), &["at version 3", "`aftercommit migrate`"]);
     assert_prints(&run(&["migrate"]).expect(0), &["upgraded the tables in old.db from version 3 to 4"]);
     assert_prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
     assert_prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);

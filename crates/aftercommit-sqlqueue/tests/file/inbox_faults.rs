@@ -2,11 +2,13 @@
 //! and applies every message once after recovery.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use aftercommit_core::driver::chain;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, Outcome, Running};
 use aftercommit_sql::SqliteInbox;
@@ -201,7 +203,7 @@ async fn consumer_recovers_from_a_long_held_lock() {
     fixture.assert_recovers(running).await;
 }
 
-/// Damages the inbox table's pages only. The schema stays readable, so startup does not detect it.
+/// Damages the inbox table's page only, so the schema stays readable.
 #[tokio::test]
 async fn consumer_recovers_after_a_corrupt_file_is_restored() {
     let fixture = Fixture::new().await;
@@ -212,18 +214,26 @@ async fn consumer_recovers_after_a_corrupt_file_is_restored() {
         .await
         .unwrap();
     connection.close().await.unwrap();
-    let backup = fs::read(fixture.inbox()).unwrap();
-    let mut damaged = backup.clone();
-    let start = usize::try_from(page - 1).unwrap() * 4096;
-    damaged[start..start + 4096].fill(0xa5);
-    fs::write(fixture.inbox(), damaged).unwrap();
+    let file = fs::File::options().read(true).write(true).open(fixture.inbox()).unwrap();
+    let offset = u64::try_from(page - 1).unwrap() * 4096;
+    let mut backup = [0; 4096];
+    file.read_exact_at(&mut backup, offset).unwrap();
     let running = fixture.start(fixture.store(1 << 30)).await;
+    file.write_all_at(&[0xa5; 4096], offset).unwrap();
+    // Another connection's commit makes the consumer's connections read their pages again.
+    fixture.run("CREATE TABLE unrelated (n INTEGER)").await;
     fixture.publish().await;
     until_reported(&running, &["inbox.db", "corrupt", "restore a backup"]).await;
     running.shut_down();
     running.ended().await.unwrap();
     assert_eq!(fixture.depth().await, u64::try_from(MESSAGES).unwrap());
-    fs::write(fixture.inbox(), backup).unwrap();
+
+    let consumer = Consumer::new(fixture.store(1 << 30), EffectHandler::default());
+    let queue = Arc::clone(&fixture.queue);
+    let refused = consumer.start(queue, fixture.subscription.clone()).await.unwrap_err();
+    assert!(refused.is_retryable() && chain(&refused).contains("restore a backup"), "{refused:?}");
+
+    file.write_all_at(&backup, offset).unwrap();
     let running = fixture.start(fixture.store(1 << 30)).await;
     fixture.assert_recovers(running).await;
 }

@@ -137,13 +137,16 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
     }
     assert_eq!(console.post("pause?consumer=biling", "").status, 404);
 
-    job.rows("DROP TABLE inbox_failures; DROP TABLE inbox_audit; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('c', 'm')");
+    job.rows(
+        "DROP TABLE inbox_audit; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('c', 'm')",
+    );
+    assert!(console.post("pause?consumer=c", "").text().contains("The change failed"));
+    job.rows("DROP TABLE inbox_failures");
     for page in ["overview", "failures", "search?id=m", "audit"] {
         let html =
             console.shows(page, if page == "overview" { "inbox is incomplete" } else { "Cannot read" });
         assert!(!html.contains("Nothing in this database") && !html.contains("No dead"), "{html}");
     }
-    assert!(console.post("pause?consumer=c", "").text().contains("The change failed"));
     let refused = job.home.run(&["consumer", "pause", "--config", "c.toml"]).expect(3);
     assert!(refused.err.contains("inbox_audit"), "{}", refused.all());
     assert_eq!(job.rows("SELECT reason FROM inbox_pauses"), [""; 0], "changed without a record");

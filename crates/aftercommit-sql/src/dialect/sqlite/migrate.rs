@@ -92,8 +92,10 @@ pub(super) async fn run(
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
     let found = version(&mut transaction, options).await.map_err(failed)?.unwrap_or(0);
     if !is_pending(found).map_err(|error| with_path(file, &error))? {
-        // Without this index, events that have no sequence are not kept in order.
-        sqlx::raw_sql(tables.sql(UNSEQUENCED_INDEX)).execute(&mut *transaction).await.map_err(failed)?;
+        // Without this index, events that have no sequence are not kept in order. The startup check reports a missing table.
+        if exists(&mut transaction, &tables.events).await.map_err(failed)? {
+            sqlx::raw_sql(tables.sql(UNSEQUENCED_INDEX)).execute(&mut *transaction).await.map_err(failed)?;
+        }
         return transaction.commit().await.map_err(failed);
     }
     if found == HEARTBEATS_SINCE {
