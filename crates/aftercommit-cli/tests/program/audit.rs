@@ -45,7 +45,10 @@ pub(crate) fn bulk_discards_are_traceable(database: Option<String>) {
 
     job.rows("DROP TABLE inbox_discards");
     for (command, prefix) in DISCARDS {
-        assert_prints(&run(&job, &format!("{command} --id {prefix}1003"), 3), &["inbox_discards is missing"]);
+        assert_prints(
+            &run(&job, &format!("{command} --id {prefix}1003"), 3),
+            &["inbox_discards", " is missing"],
+        );
     }
     assert_eq!(job.rows(REMAINING), ["e1003", "m1003", "s1003"]);
 }
