@@ -95,10 +95,13 @@ impl Migration {
 }
 
 /// Fails if a table that the migration relies on or alters belongs to the application. `{select}` begins a query whose rows are unused.
-pub(crate) const OWN_TABLES: &str = include_str!("../migrations/own_tables.sql");
+pub(crate) const OWN_TABLES: &str = include_str!("../migrations/0004/own_tables.sql");
 
-/// The last statement of the migration.
-pub(crate) const RECORD_VERSIONS: &str = include_str!("../migrations/record_versions.sql");
+/// The last statements of the migration.
+pub(crate) const RECORD_VERSIONS: &str = concat!(
+    include_str!("../migrations/record_versions.sql"),
+    include_str!("../migrations/0004/record_version.sql")
+);
 
 /// The first line of a script for another migration tool.
 pub(crate) const SCRIPT_HEADER: &str = concat!(
@@ -135,9 +138,7 @@ pub(crate) fn is_in_use(dialect: &Dialect) -> String {
 /// Fails if the [`heartbeats`] have returned any instance.
 pub(crate) fn refuse_running(found: i32, instances: &[String]) -> Result<(), StoreError> {
     const MAX_LISTED: usize = 5;
-    // An instance's id ends with a random part.
-    let mut processes: Vec<&str> =
-        instances.iter().map(|id| id.rsplit_once(':').map_or(id.as_str(), |(process, _)| process)).collect();
+    let mut processes: Vec<&str> = instances.iter().map(|id| Instance::process_of(id)).collect();
     processes.sort_unstable();
     processes.dedup();
     if processes.is_empty() {

@@ -217,7 +217,13 @@ impl Instance {
     /// The host and the process id: its [`id`](Self::id) without the random part.
     #[must_use]
     pub fn process(&self) -> &str {
-        self.id.rsplit_once(':').map_or(&self.id, |(process, _)| process)
+        Self::process_of(&self.id)
+    }
+
+    /// The [`process`](Self::process) of the instance with this id.
+    #[must_use]
+    pub fn process_of(id: &str) -> &str {
+        id.rsplit_once(':').map_or(id, |(process, _)| process)
     }
 }
 

@@ -1,5 +1,8 @@
 //! The migration from schema 3 to schema 4.
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::Fault;
 use aftercommit_inbox::InboxStore;
@@ -7,6 +10,7 @@ use aftercommit_inbox::driver::Session;
 use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox, SqliteInboxOptions};
+use sha2::{Digest as _, Sha256};
 use sqlx::AssertSqlSafe;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -27,10 +31,32 @@ on_each_database!(
 async fn downgrade<S: Catalog>(store: &S) {
     let script = store.script("").await;
     let (creation, rest) = script.split_once("-- An unknown column").unwrap();
-    let record_versions = &rest[rest.rfind("INSERT INTO").unwrap()..];
+    let record_versions = &rest[rest.find("-- Records the versions").unwrap()..];
     store.execute(&store.for_each_table("DROP TABLE {s}.{t};").await).await;
     store.execute(&[creation, record_versions].concat()).await;
+    let conditions = migrations().join(store.product()).join("additive/inbox_conditions.sql");
+    let conditions = std::fs::read_to_string(conditions).unwrap();
+    store.execute(&conditions.replace("{conditions}", "{s}.inbox_conditions")).await;
     store.execute("DELETE FROM {s}.inbox_schema_versions WHERE version = 4").await;
+}
+
+fn migrations() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("migrations")
+}
+
+/// The contents of the files in this folder, in the order of their paths, without those of the unreleased schema.
+fn released_sql(folder: &Path) -> Vec<u8> {
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let released: BTreeSet<PathBuf> = entries.filter(|path| !path.ends_with("0004")).collect();
+    let read = |path: &PathBuf| if path.is_dir() { released_sql(path) } else { std::fs::read(path).unwrap() };
+    released.iter().flat_map(read).collect()
+}
+
+#[test]
+fn released_migrations_are_unchanged() {
+    let digest = Sha256::digest(released_sql(&migrations()));
+    let start = u64::from_be_bytes(digest[..8].try_into().unwrap());
+    assert_eq!(start, 0x6bf7_fb12_0b26_2739, "a released file was edited, added or removed");
 }
 
 /// Rows as release 0.4.0 writes them. The keys `blocked` and `alone` have a placeholder, and `orphan` one whose dead letter is gone.

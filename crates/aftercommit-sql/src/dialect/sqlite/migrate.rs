@@ -98,29 +98,20 @@ pub(super) async fn run(
         }
         return transaction.commit().await.map_err(failed);
     }
+    sqlx::raw_sql(tables.sql(&creations(found))).execute(&mut *transaction).await.map_err(failed)?;
     if found == HEARTBEATS_SINCE {
-        let instances = running(&mut transaction, &tables).await.map_err(failed)?;
+        let running = heartbeats(&DIALECT).map(|(_, query)| query).join(" UNION ALL ");
+        let running = sqlx::query_scalar(tables.sql(&running));
+        let instances: Vec<String> = running.fetch_all(&mut *transaction).await.map_err(failed)?;
         refuse_running(found, &instances).map_err(|error| with_path(file, &error))?;
     }
-    apply(&mut transaction, &tables, found).await.map_err(failed)?;
+    alter(&mut transaction, &tables).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     log_migrated(found);
     Ok(())
 }
 
-/// The ids of the consumers and relays that are running.
-async fn running(conn: &mut SqliteConnection, tables: &Tables) -> Result<Vec<String>, sqlx::Error> {
-    let mut instances = Vec::new();
-    for (table, sql) in heartbeats(&DIALECT) {
-        if exists(conn, &tables.fill(table)).await? {
-            instances.extend(sqlx::query_scalar::<_, String>(tables.sql(&sql)).fetch_all(&mut *conn).await?);
-        }
-    }
-    Ok(instances)
-}
-
-async fn apply(conn: &mut SqliteConnection, tables: &Tables, found: i32) -> Result<(), sqlx::Error> {
-    sqlx::raw_sql(tables.sql(&creations(found))).execute(&mut *conn).await?;
+async fn alter(conn: &mut SqliteConnection, tables: &Tables) -> Result<(), sqlx::Error> {
     for alteration in MIGRATION.alterations {
         // It has run if the versions table has lost its rows, as after a schema-only dump.
         if !has_run(conn, tables, alteration).await? {
