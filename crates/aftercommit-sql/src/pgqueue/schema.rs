@@ -12,7 +12,7 @@ use crate::dialect::postgres::installation::first_named;
 use crate::dialect::postgres::migrate::if_missing;
 use crate::dialect::postgres::store::closed_on_drop;
 use crate::dialect::postgres::{check, grants};
-use crate::names::{Name, quoted};
+use crate::names::Name;
 
 const VERSION: i32 = 1;
 
@@ -95,10 +95,10 @@ pub(super) async fn state(client: &Client) -> Result<Option<State>, StoreError> 
 
 /// The tables must exist.
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>, StoreError> {
-    let tables = TABLES.map(|(table, _)| format!("{}.{table}", quoted(&client.schema)));
+    let tables = TABLES.map(|(table, _)| table);
     let options = client.connections.options();
     let mut conn = closed_on_drop(client.connections.acquire().await?);
-    let checking = check::of_broker(&mut conn, options, "the broker's tables", &tables);
+    let checking = check::of_broker(&mut conn, options, &client.schema, &tables);
     let findings = with_timeout(options.response_timeout(), checking).await;
     let mut findings =
         findings.map_err(|source| error::of_statement("checking the broker's database", source))?;

@@ -43,11 +43,17 @@ impl Table {
     }
 }
 
-/// A query for the [`Table`] of each placeholder. Unlike a cast to `regclass`, it needs no privilege on the schema.
+/// A query for the [`Table`] of each placeholder.
 pub(super) fn query(installed: &Installation, placeholders: &[&str]) -> String {
-    let schema = (DIALECT.text)(&installed.schema);
-    let names =
-        list(placeholders.iter().map(|table| (DIALECT.text)(&prefixed_name(&installed.prefix, table))));
+    let names: Vec<String> =
+        placeholders.iter().map(|table| prefixed_name(&installed.prefix, table)).collect();
+    query_by_name(&installed.schema, &names)
+}
+
+/// Unlike a cast to `regclass`, this needs no privilege on the schema.
+fn query_by_name(schema: &str, names: &[impl AsRef<str>]) -> String {
+    let schema = (DIALECT.text)(schema);
+    let names = list(names.iter().map(|name| (DIALECT.text)(name.as_ref())));
     let granted =
         list(READ_WRITE.iter().map(|privilege| format!("has_table_privilege(c.oid, '{privilege}')")));
     format!(
@@ -87,6 +93,17 @@ pub(super) async fn read(
     Ok(decode(&placeholders, &Row::decode_all(rows)?))
 }
 
+/// Reads the broker's tables. They have no prefix, so each name is its own placeholder.
+#[cfg(feature = "pgqueue")]
+pub(super) async fn read_of_broker(
+    conn: &mut PgConnection,
+    schema: &str,
+    names: &[&'static str],
+) -> Result<Vec<Table>, sqlx::Error> {
+    let rows = sqlx::raw_sql(AssertSqlSafe(query_by_name(schema, names))).fetch_all(conn).await?;
+    Ok(decode(names, &Row::decode_all(rows)?))
+}
+
 /// Returns the tables if the role may start on them.
 pub(super) async fn check(
     conn: &mut PgConnection,
@@ -105,7 +122,7 @@ pub(super) async fn check(
             tables.iter().filter(|table| !table.exists).map(|table| table.name.clone()).collect();
         refuse_missing(&missing, &versions.name)?;
     }
-    if let Some(grant) = grant(&tables, versions, role) {
+    if let Some(grant) = grant(&tables, role) {
         return Err(missing_privileges(role, &grant));
     }
     // A worker checks for hidden rows only where they could cause a message to be handled twice.
@@ -115,9 +132,9 @@ pub(super) async fn check(
     Ok(tables)
 }
 
-/// The statement that provides what the role lacks, if anything.
-fn grant(tables: &[Table], versions: &Table, role: Role) -> Option<String> {
-    let Table { schema, user, may_use_schema, .. } = versions;
+/// The statement that provides what the role lacks on these tables of one schema, if anything.
+pub(super) fn grant(tables: &[Table], role: Role) -> Option<String> {
+    let Table { schema, user, may_use_schema, .. } = tables.first()?;
     let mut statements = Vec::new();
     if !may_use_schema {
         statements.push(format!("GRANT USAGE ON SCHEMA {schema} TO {user}"));

@@ -89,26 +89,24 @@ pub(super) async fn durability(
 pub(crate) async fn of_broker(
     conn: &mut PgConnection,
     options: &PgInboxOptions,
-    place: &str,
-    tables: &[String],
+    schema: &str,
+    names: &[&'static str],
 ) -> Result<Vec<Finding>, sqlx::Error> {
+    let place = "the broker's tables";
     let mut conn = conn.begin().await?;
     let settings = Settings::read(&sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await?)?;
-    let names = Vec::from_iter(tables.iter().map(String::as_str));
+    let tables = access::read_of_broker(&mut conn, schema, names).await?;
     // The broker raises that setting in each of its transactions.
     let of_server = settings.unsafe_settings().filter(|(name, _)| *name != "synchronous_commit");
-    let mut findings = options.accepted.findings(of_server.chain(unlogged(&mut conn, &names).await?));
+    let mut findings = options.accepted.findings(of_server.chain(tables.iter().filter_map(unlogged)));
     if let Some(error) = settings.can_write().err().filter(|error| !error.is_retryable()) {
         findings.push(Finding::refuse(place, error.to_string(), "use another database as the broker"));
     }
-    let each =
-        names.iter().flat_map(|table| crate::roles::READ_WRITE.iter().map(|privilege| (*table, *privilege)));
-    let (names, privileges): (Vec<_>, Vec<_>) = each.unzip();
-    if let Some(missing) = missing_privilege(&mut conn, &names, &privileges).await? {
-        let fix = "grant SELECT, INSERT, UPDATE and DELETE on each aftercommit_queue table";
-        findings.push(Finding::refuse(place, missing, fix));
+    if let Some(grant) = access::grant(&tables, Role::Worker) {
+        findings.push(Finding::refuse(place, "the role lacks required privileges", format!("run {grant}")));
     }
-    findings.extend(grants::finding(&mut conn, place, tables).await?);
+    let qualified: Vec<String> = tables.into_iter().map(|table| table.name).collect();
+    findings.extend(grants::finding(&mut conn, place, &qualified).await?);
     conn.rollback().await?;
     Ok(findings)
 }
@@ -219,37 +217,14 @@ impl Settings {
     }
 }
 
-/// Describes the first missing privilege, with the GRANT that fixes it.
-#[cfg(feature = "pgqueue")]
-async fn missing_privilege(
-    conn: &mut PgConnection,
-    names: &[&str],
-    privileges: &[&str],
-) -> Result<Option<String>, sqlx::Error> {
-    let sql = "SELECT format('GRANT %s ON %s TO %I', wanted, place, current_user) \
-        FROM unnest($1::text[], $2::text[]) AS t (place, wanted) \
-        WHERE NOT has_table_privilege(place, wanted) LIMIT 1";
-    let query = sqlx::query_scalar(sql).bind(names).bind(privileges).persistent(false);
-    let grant: Option<String> = query.fetch_optional(conn).await?;
-    Ok(grant.map(|grant| format!("the role lacks a required privilege; run {grant}")))
-}
-
-/// Describes each of the broker's tables that a server crash would empty.
-#[cfg(feature = "pgqueue")]
-async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Unsafe>, sqlx::Error> {
-    let sql = "SELECT oid::regclass::text FROM pg_class \
-        WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
-    let found: Vec<String> = sqlx::query_scalar(sql).bind(names).persistent(false).fetch_all(conn).await?;
-    Ok(found.iter().map(|table| unlogged_table(table)).collect())
-}
-
+/// Describes the inbox and outbox tables whose loss in a server crash would matter.
 fn unlogged_tables(tables: &[access::Table]) -> impl Iterator<Item = Unsafe> {
-    let unlogged =
-        tables.iter().filter(|table| table.is_unlogged && DURABLE_TABLES.contains(&table.placeholder));
-    unlogged.map(|table| unlogged_table(&table.name))
+    tables.iter().filter(|table| DURABLE_TABLES.contains(&table.placeholder)).filter_map(unlogged)
 }
 
-fn unlogged_table(table: &str) -> Unsafe {
-    let fix = format!("run ALTER TABLE {table} SET LOGGED");
-    ("unlogged_tables", Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix))
+fn unlogged(table: &access::Table) -> Option<Unsafe> {
+    let name = &table.name;
+    let fix = format!("run ALTER TABLE {name} SET LOGGED");
+    let finding = Finding::refuse(format!("{name} is unlogged"), "a server crash empties it", fix);
+    table.is_unlogged.then_some(("unlogged_tables", finding))
 }

@@ -32,7 +32,7 @@ async fn tables_are_closed_to_a_web_api_and_need_only_row_privileges() {
     queue.declare(&orders()).await.unwrap();
     let findings = queue.check(&orders()).await.unwrap();
     let [refused, warned] = &findings[..] else { panic!("{findings:?}") };
-    assert!(refused.severity == Severity::Refuse && refused.what.contains("GRANT DELETE"), "{refused}");
+    assert!(refused.severity == Severity::Refuse && refused.fix().contains("GRANT DELETE"), "{refused}");
     assert!(warned.fix().contains("REVOKE ALL ON aftercommit_queue_messages FROM anon"), "{warned}");
     node.sql("GRANT DELETE ON ALL TABLES IN SCHEMA public TO app").unwrap();
     publish(&*queue.publisher().await.unwrap(), 0..2).await;
