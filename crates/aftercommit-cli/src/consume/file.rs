@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit::core::Fault;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_statements::{Mapping, StatementStore as _};
+use aftercommit_statements::{Mapping, Statement, StatementStore as _};
 
 use super::post::Posts;
 use super::{dry_run, try_mirror};
@@ -108,14 +108,15 @@ pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checke
     for mirror in config.mirrors.values() {
         database.for_mirrors().check(mirror).await?;
     }
+    let mut statements = config.mapping.routes.iter().flat_map(|route| &route.statements);
+    let may_create_outbox = config.migrate && statements.any(Statement::uses_outbox);
+    let lacks_outbox = may_create_outbox
+        && with_store!(database, |store| store.check().await)
+            .is_err_and(|error| error.fault() == Fault::Schema);
     let mut checked = Checked::default();
     for route in &config.mapping.routes {
         for statement in &route.statements {
-            let is_unmigrated = async || {
-                let tables = with_store!(database, |store| store.check().await);
-                tables.is_err_and(|error| error.fault() == Fault::Schema)
-            };
-            if config.migrate && statement.uses_outbox() && is_unmigrated().await {
+            if lacks_outbox && statement.uses_outbox() {
                 checked.skipped += 1;
             } else {
                 with_store!(database, |store| store.check_statement(route, statement)).await?;
