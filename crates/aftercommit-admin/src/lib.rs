@@ -73,13 +73,13 @@ impl Admin {
     /// [`check`](Self::check).
     ///
     /// # Errors
-    /// As [`StoredFailures::new`].
+    /// None. It returns a `Result` so that programs which apply `?` to it keep compiling.
     pub fn new(
         inbox: impl InboxStore + InboxAdmin,
         outbox: impl OutboxStore + OutboxAdmin,
     ) -> Result<Self, StoreError> {
         Ok(Self {
-            failures: StoredFailures::new(&inbox)?,
+            failures: StoredFailures::new(&inbox),
             failure_admin: inbox.failure_admin(),
             control: inbox.consumer_control(),
             passed: Arc::default(),

@@ -49,7 +49,7 @@ fn orders() -> Subscription {
 }
 
 fn failures<S: Store>(database: &Database<S>) -> StoredFailures {
-    StoredFailures::new(&database.store).unwrap()
+    StoredFailures::new(&database.store)
 }
 
 async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Summary {
