@@ -11,7 +11,7 @@ use crate::config::Distribution;
 use crate::server::Server;
 use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
-use crate::server::event::{Event, Position};
+use crate::server::queue::Position;
 use crate::server::state::State;
 use crate::server::subscriber::Handle;
 
@@ -64,7 +64,7 @@ impl State {
     }
 
     /// Returns the result of settling a stale delivery, or `None` if the delivery is current.
-    fn stale_result(&mut self, handle: &Handle) -> Option<Result<Settled, SettleError>> {
+    fn stale_result(&self, handle: &Handle) -> Option<Result<Settled, SettleError>> {
         let closed = !self.subscribers.contains_key(&handle.subscriber);
         if self.is_current(handle) {
             return None;
@@ -73,7 +73,6 @@ impl State {
         if self.is(false_confirm) {
             return Some(Ok(Settled::Confirmed));
         }
-        self.events.push(Event::Lost { queue: handle.queue.clone() });
         let reason = match self.distribution {
             _ if closed => "the source was closed",
             Distribution::Partitioned(_) => "its partition was revoked",
@@ -136,10 +135,8 @@ impl State {
 
     fn settle(&mut self, client: ClientId, queue: &str, position: Position) {
         self.notify(client, Change::Removed, queue, position);
-        let entry = self.queues.get_mut(queue).and_then(|queue| queue.remove(position));
-        if let Some(entry) = entry {
-            let queue = queue.to_owned();
-            self.events.push(Event::Settled { queue, id: entry.message.id.clone(), position });
+        if let Some(queue) = self.queues.get_mut(queue) {
+            queue.remove(position);
         }
     }
 
@@ -210,7 +207,6 @@ impl State {
         let Some(entry) = queue.entries.get_mut(&position) else { return };
         entry.releases += 1;
         let discard = discard || (limited && entry.releases > 20);
-        let id = entry.message.id.clone();
         match (when, self.subscribers.get_mut(&handle.subscriber)) {
             _ if discard => {
                 queue.remove(position);
@@ -225,7 +221,6 @@ impl State {
             }
             (Redelivery::After(wait), _) => queue.put_back_at(self.now + wait, position),
         }
-        self.events.push(Event::GivenBack { queue: handle.queue.clone(), id, position, when });
         self.notify(handle.client, Change::Released(when), &handle.queue, position);
     }
 }

@@ -7,5 +7,4 @@ pub use crate::config::Distribution;
 pub use crate::server::activity::{Activity, Change, ClientId, MessageState, QueueKind, QueuedMessage};
 pub use crate::server::broken::Broken;
 pub use crate::server::clock::Clock;
-pub use crate::server::event::{Event, Position};
-pub use crate::server::queue::{Depth, Limit, Overflow};
+pub use crate::server::queue::{Depth, Limit, Overflow, Position};

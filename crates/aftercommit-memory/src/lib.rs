@@ -2,12 +2,12 @@
 //! persisted.
 //!
 //! - Time is virtual by default ([`Settings::time`]): only [`Clock::advance`](driver::Clock::advance) moves it.
-//! - [`MemoryBroker::depth`], [`messages`](MemoryBroker::messages) and [`events`](MemoryBroker::events) expose the
-//!   broker's state, and [`observe`](MemoryBroker::observe) reports changes as they happen.
+//! - [`MemoryBroker::depth`] and [`messages`](MemoryBroker::messages) expose the broker's state, and
+//!   [`observe`](MemoryBroker::observe) reports changes as they happen.
 //! - [`cut_connections`](MemoryBroker::cut_connections), [`take_down`](MemoryBroker::take_down),
-//!   [`restart`](MemoryBroker::restart), [`stall`](MemoryBroker::stall) and [`lose_answers`](MemoryBroker::lose_answers)
-//!   simulate failures of the broker. [`disconnect`](MemoryBroker::disconnect), [`lose_next`](MemoryBroker::lose_next)
-//!   and [`abandon`](MemoryBroker::abandon) affect one [connection](MemoryBroker::connect).
+//!   [`restart`](MemoryBroker::restart) and [`stall`](MemoryBroker::stall) simulate failures of the broker.
+//!   [`disconnect`](MemoryBroker::disconnect), [`lose_next`](MemoryBroker::lose_next) and
+//!   [`abandon`](MemoryBroker::abandon) affect one [connection](MemoryBroker::connect).
 //! - [`Broken`](driver::Broken) injects contract violations. A conformance suite that still passes with one enabled does not test that
 //!   part of the contract.
 //!

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin, Outgoing};
 
 use crate::server::broken::Broken;
-use crate::server::event::Position;
+use crate::server::queue::Position;
 use crate::server::state::State;
 
 impl State {

@@ -11,7 +11,7 @@ use crate::broker::control::Loss;
 use crate::config::Distribution;
 use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
-use crate::server::event::{Event, Position};
+use crate::server::queue::Position;
 use crate::server::state::{Outcome, State};
 use crate::server::{Server, yield_once};
 
@@ -114,15 +114,11 @@ impl State {
         {
             return Outcome::Refused("the queue is full");
         }
-        let position = self.store(ClientId(connection), sent, queues);
+        let position = self.store(ClientId(connection), sent, &queues);
         if self.take_loss(connection, Loss::PublishConfirmation) {
             return Outcome::Unknown("the confirmation was lost");
         }
-        if self.confirms_to_lose == 0 {
-            return Outcome::Stored(position);
-        }
-        self.confirms_to_lose -= 1;
-        Outcome::Unknown("the confirmation was lost")
+        Outcome::Stored(position)
     }
 
     /// Returns the queues that a destination routes to, or `None` if the exchange does not exist.
@@ -147,15 +143,15 @@ impl State {
         Some(queues)
     }
 
-    fn store(&mut self, client: ClientId, sent: &Outgoing, queues: Vec<String>) -> Position {
+    fn store(&mut self, client: ClientId, sent: &Outgoing, queues: &[String]) -> Position {
         if self.distribution == Distribution::SingleActive {
             // Retries that are already due precede this message, even if no source has polled since.
-            for name in &queues {
+            for name in queues {
                 self.drain_tiers(name);
             }
         }
         let position = self.number();
-        for name in &queues {
+        for name in queues {
             if self.is(Broken::PublishForgets)
                 || (self.is(Broken::DeadLettersVanish) && crate::topology::is_dead_letters(name))
             {
@@ -172,8 +168,6 @@ impl State {
                 self.notify(client, Change::Stored, name, position);
             }
         }
-        let (destination, id) = (sent.destination.clone(), sent.message.id.clone());
-        self.events.push(Event::Published { destination, id, position, queues });
         position
     }
 
@@ -204,10 +198,9 @@ impl State {
         }
     }
 
-    fn report(&mut self, outcome: Outcome, destination: Destination) -> Result<Receipt, PublishError> {
+    fn report(&self, outcome: Outcome, destination: Destination) -> Result<Receipt, PublishError> {
         Err(match outcome {
             Outcome::Stored(position) => {
-                self.events.push(Event::Confirmed { position });
                 let position = self.distribution.has_positions().then(|| position.to_string());
                 return Ok(Receipt::new(destination, position));
             }

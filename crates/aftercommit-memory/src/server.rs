@@ -4,7 +4,6 @@ pub(crate) mod activity;
 pub(crate) mod assignment;
 pub(crate) mod broken;
 pub(crate) mod clock;
-pub(crate) mod event;
 pub(crate) mod partition;
 pub(crate) mod queue;
 pub(crate) mod state;

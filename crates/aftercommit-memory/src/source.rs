@@ -13,9 +13,8 @@ use crate::acker::MemoryAcker;
 use crate::config::Distribution;
 use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
-use crate::server::event::{Event, Position};
 use crate::server::partition::PartitionId;
-use crate::server::queue::Depth;
+use crate::server::queue::{Depth, Position};
 use crate::server::state::State;
 use crate::server::subscriber::{Handle, Subscriber};
 use crate::server::{Server, yield_once};
@@ -181,8 +180,6 @@ impl State {
             true => Redelivered::Yes,
         };
         self.notify(client, Change::Delivered(redelivered), name, position);
-        let id = message.id.clone();
-        self.events.push(Event::Delivered { queue: name.to_owned(), id, position, again: delivered_before });
         Some(Dispatched { handle, message, redelivered, partition })
     }
 

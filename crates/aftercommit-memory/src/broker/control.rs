@@ -4,7 +4,6 @@ use crate::broker::MemoryBroker;
 use crate::server::activity::{Activity, ClientId, Observer, QueuedMessage};
 use crate::server::broken::Broken;
 use crate::server::clock::Clock;
-use crate::server::event::Event;
 use crate::server::queue::{Depth, Limit};
 
 /// What [`MemoryBroker::lose_next`] loses between a client and the broker.
@@ -51,12 +50,6 @@ impl MemoryBroker {
     #[must_use]
     pub fn clock(&self) -> Clock {
         Clock::new(std::sync::Arc::clone(&self.server))
-    }
-
-    /// Returns the events recorded so far, in order.
-    #[must_use]
-    pub fn events(&self) -> Vec<Event> {
-        self.server.lock().events.clone()
     }
 
     /// Returns the message counts of a queue, or `None` if it does not exist.
@@ -178,10 +171,5 @@ impl MemoryBroker {
     /// Ends a [`stall`](Self::stall) and sends the confirmations that are still awaited.
     pub fn go_on(&self) {
         self.server.update(|state| state.stalled = false);
-    }
-
-    /// Loses the next `count` confirmations: the messages are stored, but the publishes return `Unknown`.
-    pub fn lose_answers(&self, count: usize) {
-        self.server.update(|state| state.confirms_to_lose = count);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Message, Redelivered, Redelivery, Settled};
 
-use crate::server::event::Position;
+use crate::server::queue::Position;
 use crate::server::state::State;
 use crate::topology::is_dead_letters;
 

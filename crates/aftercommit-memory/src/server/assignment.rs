@@ -9,9 +9,8 @@ use aftercommit_core::driver::dead_letter::ordering_key;
 
 use crate::config::Distribution;
 use crate::server::activity::{Activity, ClientId};
-use crate::server::event::Position;
 use crate::server::partition::{PartitionId, number_for};
-use crate::server::queue::Queue;
+use crate::server::queue::{Position, Queue};
 use crate::server::state::State;
 use crate::topology::is_dead_letters;
 

@@ -7,8 +7,10 @@ use std::time::Duration;
 use aftercommit_core::Message;
 
 use crate::server::assignment::Owners;
-use crate::server::event::Position;
 use crate::server::partition::{Partition, PartitionId};
+
+/// Identifies a message within the broker, ascending in publish order. Copies in different queues share a position.
+pub type Position = u64;
 
 /// A queue's length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,7 @@ use crate::broker::control::Loss;
 use crate::config::{Distribution, Settings, Time};
 use crate::server::activity::{Change, ClientId, Observer};
 use crate::server::broken::Broken;
-use crate::server::event::{Event, Position};
-use crate::server::queue::Queue;
+use crate::server::queue::{Position, Queue};
 use crate::server::subscriber::Subscriber;
 
 /// The outcome of one publish.
@@ -56,10 +55,8 @@ pub(crate) struct State {
     pub(crate) connections: BTreeMap<u64, Connection>,
     pub(crate) reachable: bool,
     pub(crate) stalled: bool,
-    pub(crate) confirms_to_lose: usize,
     /// Used only by [`Broken::AnswersSwapped`].
     pub(crate) pending_outcomes: Vec<Outcome>,
-    pub(crate) events: Vec<Event>,
     last: u64,
 }
 
@@ -79,9 +76,7 @@ impl State {
             connections: BTreeMap::new(),
             reachable: true,
             stalled: false,
-            confirms_to_lose: 0,
             pending_outcomes: Vec::new(),
-            events: Vec::new(),
             last: 0,
         }
     }
@@ -213,7 +208,6 @@ impl State {
 
     /// Cuts one connection, or all. Unsettled messages are requeued, and subscribers reattach immediately if they can.
     pub(crate) fn cut(&mut self, only: Option<u64>) {
-        self.events.push(Event::Cut);
         for (number, connection) in &mut self.connections {
             if only.is_none_or(|only| only == *number) {
                 connection.epoch += 1;
@@ -246,7 +240,6 @@ impl State {
             }
         }
         subscriber.health.set_down("closed");
-        self.events.push(Event::Closed { queue: subscriber.queue.clone() });
         self.leave(number, self.is(Broken::CloseLosesUnsettled));
         self.rebalance();
         self.subscribers.remove(&number);

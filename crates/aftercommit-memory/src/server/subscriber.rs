@@ -6,8 +6,8 @@ use std::time::Duration;
 use aftercommit_core::Signal;
 
 use crate::server::activity::ClientId;
-use crate::server::event::Position;
 use crate::server::partition::PartitionId;
+use crate::server::queue::Position;
 
 /// Identifies one delivery. Tags restart with each epoch, as a real broker's do with each channel, so a stale acker's
 /// tag may refer to another message.

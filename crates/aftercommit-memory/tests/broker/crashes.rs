@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use aftercommit_core::driver::Diagnostics;
-use aftercommit_core::{
-    Broker, Delivery, Destination, FailureClass, Message, Outgoing, PublishError, Settled, Subscription,
-};
+use aftercommit_core::{Broker, FailureClass, PublishError, Subscription};
 use aftercommit_memory::MemoryBroker;
-use aftercommit_memory::driver::Event;
+use aftercommit_memory::driver::{Activity, Change, Loss, QueueKind};
+
+use crate::support::{ack, id, order, publish};
 
 const MESSAGES: usize = 4;
 const POISON_ID: &str = "2";
@@ -24,17 +24,8 @@ fn subscription() -> Subscription {
 async fn server() -> MemoryBroker {
     let server = MemoryBroker::new();
     server.declare(&subscription()).await.unwrap();
-    let publisher = server.publisher().await.unwrap();
-    for number in 0..MESSAGES {
-        let message = Message::new("{}").with_id(number.to_string());
-        let to = Destination::new("").with_routing_key("orders");
-        publisher.publish(Outgoing::new(to, message)).await.unwrap();
-    }
+    publish(&server, (0..MESSAGES).map(|number| order(&number.to_string()))).await;
     server
-}
-
-fn id(delivery: &Delivery) -> String {
-    String::from_utf8_lossy(delivery.message.id.as_deref().unwrap()).into_owned()
 }
 
 /// Consumes until the queue is empty, or until an injected fault ends it as an error.
@@ -43,7 +34,7 @@ async fn consume(broker: &dyn Broker, server: &MemoryBroker, applied: &Applied) 
     let publisher = broker.publisher().await.unwrap();
     while server.depth("orders").unwrap().total() > 0 {
         for delivery in source.recv(1).await.ok()? {
-            let id = id(&delivery);
+            let id = id(&delivery.message).to_owned();
             if id == POISON_ID {
                 let consumer = subscription().consumer;
                 let dead_letter = Diagnostics::new(consumer, FailureClass::Poison, "bad")
@@ -52,15 +43,10 @@ async fn consume(broker: &dyn Broker, server: &MemoryBroker, applied: &Applied) 
             } else {
                 applied.lock().unwrap().insert(id);
             }
-            ack(delivery).await?;
+            ack(delivery).await.ok()?;
         }
     }
     source.close().await.ok()
-}
-
-#[expect(clippy::disallowed_methods, reason = "this consumer replaces the inbox")]
-async fn ack(delivery: Delivery) -> Option<Settled> {
-    delivery.into_acker().ack().await.ok()
 }
 
 fn assert_nothing_lost(server: &MemoryBroker, applied: &Applied) {
@@ -113,31 +99,31 @@ async fn fault_at_any_point_loses_no_message() {
     }
 }
 
+/// That it is also confirmed first follows from the order of calls in [`fault_free_run_records_every_call`].
 #[tokio::test(start_paused = true)]
-async fn dead_letter_is_confirmed_before_its_original_is_settled() {
-    let (server, applied) = (server().await, Applied::default());
-    consume(&server.connect(), &server, &applied).await.unwrap();
-    let events = server.events();
-    let at = |is_match: &dyn Fn(&Event) -> bool| events.iter().position(is_match).unwrap();
-    let published =
-        at(&|event| matches!(event, Event::Published { queues, .. } if queues == &["orders.billing.dead"]));
-    let Event::Published { position: dead_letter, .. } = events[published] else {
-        panic!("expected Published")
-    };
-    let confirmed = at(&|event| matches!(event, Event::Confirmed { position } if *position == dead_letter));
-    let settled = at(&|event| matches!(event, Event::Settled { id: Some(id), .. } if id == POISON_ID));
-    assert!(published < confirmed && confirmed < settled, "{events:#?}");
+async fn dead_letter_is_stored_before_its_original_is_settled() {
+    let server = server().await;
+    let (sender, changes) = std::sync::mpsc::channel();
+    server.observe(move |activity| {
+        if let Activity::Message { change: change @ (Change::Stored | Change::Removed), entry, .. } = activity
+            && id(&entry.message) == POISON_ID
+        {
+            sender.send((*change, entry.kind)).unwrap();
+        }
+    });
+    consume(&server.connect(), &server, &Applied::default()).await.unwrap();
+    let changes: Vec<_> = changes.try_iter().collect();
+    assert_eq!(changes, [(Change::Stored, QueueKind::DeadLetters), (Change::Removed, QueueKind::Source)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn publish_with_a_lost_confirmation_is_still_stored() {
     let server = server().await;
-    server.lose_answers(1);
+    server.lose_next(Loss::PublishConfirmation);
     let publisher = server.publisher().await.unwrap();
-    let message = || Outgoing::new(Destination::new("").with_routing_key("orders"), Message::new("x"));
-    let result = publisher.publish(message()).await;
+    let result = publisher.publish(order("x")).await;
     assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
-    publisher.publish(message()).await.unwrap();
+    publisher.publish(order("x")).await.unwrap();
     assert_eq!(server.depth("orders").unwrap().ready, MESSAGES + 2);
 }
 
@@ -151,8 +137,7 @@ async fn abandoned_connection_cannot_receive_ack_or_publish() {
     process.abandon();
     assert!(source.recv(1).await.is_err());
     assert!(delivery.is_lost());
-    assert!(ack(delivery).await.is_none());
-    let message = Outgoing::new(Destination::new("").with_routing_key("orders"), Message::new("x"));
-    assert!(publisher.publish(message).await.is_err());
+    assert!(ack(delivery).await.is_err());
+    assert!(publisher.publish(order("x")).await.is_err());
     assert_eq!(server.depth("orders").unwrap().ready, MESSAGES);
 }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, Subscription,
-};
+use aftercommit_core::{Broker, Delivery, Destination, Message, Outgoing, Source, Subscription};
 use aftercommit_memory::driver::Distribution;
 use aftercommit_memory::{MemoryBroker, Settings, Time};
+pub(crate) use test_support::broker::ack;
 use tokio::time::timeout;
 
 pub(crate) const MODES: [Distribution; 3] =
@@ -56,9 +55,4 @@ pub(crate) async fn receive<const N: usize>(source: &mut Box<dyn Source>, ids: [
 
 pub(crate) fn id(message: &Message) -> &str {
     std::str::from_utf8(message.id.as_deref().unwrap()).unwrap()
-}
-
-#[expect(clippy::disallowed_methods, reason = "the tests replace the inbox")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
 }
