@@ -111,6 +111,8 @@ pub mod progress {
     pub use crate::progress::Position;
 }
 
+pub mod query;
+
 /// Range checks and URL parsing shared by the broker crates.
 pub mod settings {
     pub use crate::settings::{

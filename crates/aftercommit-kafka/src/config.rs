@@ -308,13 +308,11 @@ impl Config {
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the maximum message size in bytes";
         const LEAST: usize = 1000;
-        self.max_message_size = match at_most(bytes, WHAT, 1_000_000_000)? {
-            found if found < LEAST => {
-                let because = "the client library";
-                return Err(ConfigError::TooSmall { what: WHAT, found, least: LEAST, because });
-            }
-            bytes => bytes,
-        };
+        if at_most(bytes, WHAT, 1_000_000_000)? < LEAST {
+            let because = "the client library";
+            return Err(ConfigError::TooSmall { what: WHAT, found: bytes, least: LEAST, because });
+        }
+        self.max_message_size = bytes;
         Ok(self)
     }
 

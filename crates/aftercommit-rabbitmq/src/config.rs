@@ -3,10 +3,10 @@
 mod hosts;
 mod url;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use aftercommit_core::driver::settings::at_most;
 use aftercommit_core::{ConfigError, Secret};
 
 pub(crate) use hosts::{Host, Hosts};
@@ -44,7 +44,7 @@ pub enum Sasl {
 }
 
 /// Settings for a RabbitMQ connection. Secrets appear neither in `Debug` output nor in errors.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Config {
     pub(crate) hosts: Hosts,
     pub(crate) tls: bool,
@@ -61,7 +61,6 @@ pub struct Config {
     pub(crate) longest_hold: Duration,
     pub(crate) queue_type: QueueType,
     pub(crate) single_active_consumer: Option<bool>,
-    pub(crate) delivery_limit: Option<i32>,
     pub(crate) assume_no_delivery_limit: bool,
     pub(crate) assumed_delivery_limit: Option<u32>,
     pub(crate) accept_lossy_queue: bool,
@@ -70,7 +69,7 @@ pub struct Config {
 }
 
 /// Access to the management API, which shows settings that AMQP does not.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Management {
     /// Without user, password and trailing slash.
     pub(crate) base: String,
@@ -119,7 +118,6 @@ impl Config {
             longest_hold: Duration::from_secs(600),
             queue_type: QueueType::Quorum,
             single_active_consumer: None,
-            delivery_limit: None,
             assume_no_delivery_limit: false,
             assumed_delivery_limit: None,
             accept_lossy_queue: false,
@@ -176,13 +174,9 @@ impl Config {
     /// # Errors
     /// Fails below 1 s, which would disable heartbeats, and above 65,535 s.
     pub fn with_heartbeat(mut self, heartbeat: Duration) -> Result<Self, ConfigError> {
-        const WHAT: &str = "the heartbeat in seconds";
-        const MAX: usize = u16::MAX as usize;
-        match usize::try_from(heartbeat.as_secs()).unwrap_or(usize::MAX) {
-            0 => return Err(ConfigError::Zero { what: WHAT }),
-            found if found > MAX => return Err(ConfigError::TooLarge { what: WHAT, found, max: MAX }),
-            _ => self.heartbeat = heartbeat,
-        }
+        let seconds = usize::try_from(heartbeat.as_secs()).unwrap_or(usize::MAX);
+        at_most(seconds, "the heartbeat in seconds", u16::MAX.into())?;
+        self.heartbeat = heartbeat;
         Ok(self)
     }
 
@@ -232,15 +226,6 @@ impl Config {
         self
     }
 
-    /// Declares source queues with this `x-delivery-limit`.
-    ///
-    /// Quorum queues have no limit by default on RabbitMQ 3. On RabbitMQ 4 the default is 20, and `-1` means no limit.
-    #[must_use]
-    pub const fn with_delivery_limit(mut self, limit: i32) -> Self {
-        self.delivery_limit = Some(limit);
-        self
-    }
-
     /// States that neither the source nor the dead-letter queue has a delivery limit, so messages are never republished to
     /// reset their delivery count. If there is a limit after all, restarts and reads of dead letters can lose messages.
     ///
@@ -276,10 +261,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError::Zero`].
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        if bytes == 0 {
-            return Err(ConfigError::Zero { what: "the maximum message size" });
-        }
-        self.max_message_size = bytes;
+        self.max_message_size = at_most(bytes, "the maximum message size", usize::MAX)?;
         Ok(self)
     }
 
@@ -328,26 +310,6 @@ impl Config {
 
 fn not_zero(duration: Duration, what: &'static str) -> Result<Duration, ConfigError> {
     if duration.is_zero() { Err(ConfigError::Zero { what }) } else { Ok(duration) }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
-            .field("address", &self.address())
-            .field("tls", &self.tls)
-            .field("vhost", &self.vhost)
-            .field("user", &self.user)
-            .field("password", &self.password)
-            .field("sasl", &self.sasl)
-            .field("queue_type", &self.queue_type)
-            .field("single_active_consumer", &self.single_active_consumer)
-            .field("heartbeat", &self.heartbeat)
-            .field("connect_timeout", &self.connect_timeout)
-            .field("publish_deadline", &self.publish_deadline)
-            .field("longest_hold", &self.longest_hold)
-            .field("management", &self.management.as_ref().map(|m| &m.base))
-            .finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

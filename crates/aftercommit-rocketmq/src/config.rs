@@ -7,6 +7,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use aftercommit_core::driver::query::invalid;
 use aftercommit_core::driver::settings::{self, between};
 use aftercommit_core::{ConfigError, Secret};
 
@@ -258,8 +259,4 @@ impl Config {
         self.publish_deadline = between(deadline, "the publish deadline in milliseconds", 100, 300_000)?;
         Ok(self)
     }
-}
-
-fn invalid(what: &'static str, reason: impl Into<String>) -> ConfigError {
-    ConfigError::Invalid { what, reason: reason.into() }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aftercommit_core::driver::query::choice;
 use aftercommit_core::driver::settings::{millis, number};
 use aftercommit_core::{ConfigError, Secret};
 use rdkafka::ClientConfig;
@@ -166,17 +167,9 @@ pub(super) fn setter(key: &str) -> Option<Setter> {
 }
 
 fn compression(value: &str) -> Result<Compression, ConfigError> {
-    match value {
-        "none" => Ok(Compression::None),
-        "gzip" => Ok(Compression::Gzip),
-        "snappy" => Ok(Compression::Snappy),
-        "lz4" => Ok(Compression::Lz4),
-        "zstd" => Ok(Compression::Zstd),
-        _ => Err(ConfigError::Invalid {
-            what: "compression",
-            reason: "expected none, gzip, snappy, lz4 or zstd".to_owned(),
-        }),
-    }
+    let all =
+        [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
+    choice("compression", value, &all.map(|codec| (codec.as_str(), codec)))
 }
 
 /// Whether all values that are accepted for a setting mean the same.

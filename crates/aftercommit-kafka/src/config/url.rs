@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aftercommit_core::driver::query::{choice, flag};
 use aftercommit_core::driver::settings::{self, millis, number};
 use aftercommit_core::{ConfigError, Secret};
 
@@ -14,6 +15,12 @@ const WHAT: &str = "the Kafka URL";
 const FORM: &str = "expected kafka://user:password@host:9092,host2:9092?key=value";
 const ENCODE: &str =
     "in the user and password, write / as %2F, @ as %40, : as %3A, # as %23, ? as %3F and % as %25";
+
+const MECHANISMS: [(&str, Sasl); 3] =
+    [("plain", Sasl::Plain), ("scram-sha-256", Sasl::ScramSha256), ("scram-sha-512", Sasl::ScramSha512)];
+const ASSIGNORS: [(&str, Assignor); 2] =
+    [("cooperative-sticky", Assignor::CooperativeSticky), ("range", Assignor::Range)];
+const STARTS: [(&str, Start); 2] = [("earliest", Start::Earliest), ("latest", Start::Latest)];
 
 fn invalid(reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what: WHAT, reason: reason.into() }
@@ -103,7 +110,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         return set(config, value);
     }
     Ok(match name {
-        "sasl" => config.with_sasl(sasl(value)?),
+        "sasl" => config.with_sasl(choice("sasl", &value.to_ascii_lowercase(), &MECHANISMS)?),
         "cacertfile" => config.with_authority(value),
         "keypassword" => config.with_key_password(value),
         #[cfg(feature = "oauth")]
@@ -111,17 +118,17 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         #[cfg(not(feature = "oauth"))]
         "tokenfile" => return Err(invalid("tokenfile needs the feature kafka-oauth; enable it and rebuild")),
         "client_id" => config.with_client_id(value),
-        "assignor" => config.with_assignor(assignor(value)?),
-        "start" => config.with_start(start(value)?),
+        "assignor" => config.with_assignor(choice("assignor", value, &ASSIGNORS)?),
+        "start" => config.with_start(choice("start", value, &STARTS)?),
         "drain" => config.with_drain(millis("drain", value)?)?,
         "close_within" => config.with_close_within(millis("close_within", value)?)?,
         "longest_hold" => config.with_longest_hold(millis("longest_hold", value)?)?,
         "metadata_refresh" => config.with_metadata_refresh(millis("metadata_refresh", value)?)?,
         "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?)?,
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
-        "accept_short_retention" => config.with_accept_short_retention(
-            value.parse().map_err(|_| invalid_value("accept_short_retention", "expected true or false"))?,
-        ),
+        "accept_short_retention" => {
+            config.with_accept_short_retention(flag("accept_short_retention", value)?)
+        }
         "run_ahead" => config.with_run_ahead(number("run_ahead", value)?)?,
         "fetch_buffer" => config.with_fetch_buffer(number("fetch_buffer", value)?)?,
         "partitions" => config.with_partitions(number("partitions", value)?)?,
@@ -137,33 +144,4 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         // Only the key is shown: a value might contain a password.
         other => return Err(invalid(format!("unknown query key {other:?}"))),
     })
-}
-
-fn invalid_value(what: &'static str, reason: &str) -> ConfigError {
-    ConfigError::Invalid { what, reason: reason.to_owned() }
-}
-
-fn sasl(value: &str) -> Result<Sasl, ConfigError> {
-    match value.to_ascii_lowercase().as_str() {
-        "plain" => Ok(Sasl::Plain),
-        "scram-sha-256" => Ok(Sasl::ScramSha256),
-        "scram-sha-512" => Ok(Sasl::ScramSha512),
-        _ => Err(invalid_value("sasl", "expected plain, scram-sha-256 or scram-sha-512")),
-    }
-}
-
-fn assignor(value: &str) -> Result<Assignor, ConfigError> {
-    match value {
-        "cooperative-sticky" => Ok(Assignor::CooperativeSticky),
-        "range" => Ok(Assignor::Range),
-        _ => Err(invalid_value("assignor", "expected cooperative-sticky or range")),
-    }
-}
-
-fn start(value: &str) -> Result<Start, ConfigError> {
-    match value {
-        "earliest" => Ok(Start::Earliest),
-        "latest" => Ok(Start::Latest),
-        _ => Err(invalid_value("start", "expected earliest or latest")),
-    }
 }

@@ -31,13 +31,11 @@ impl Config {
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
         const WHAT: &str = "the maximum message size in bytes";
         const MIN: usize = 10_000;
-        self.max_message_size = match at_most(bytes, WHAT, 1_000_000_000)? {
-            found if found < MIN => {
-                let because = "the message metadata";
-                return Err(ConfigError::TooSmall { what: WHAT, found, least: MIN, because });
-            }
-            bytes => bytes,
-        };
+        if at_most(bytes, WHAT, 1_000_000_000)? < MIN {
+            let because = "the message metadata";
+            return Err(ConfigError::TooSmall { what: WHAT, found: bytes, least: MIN, because });
+        }
+        self.max_message_size = bytes;
         Ok(self)
     }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::driver::query::{choice, flag};
 use aftercommit_core::driver::settings::{self, millis, number, unknown_key};
 use url::Url;
 
@@ -12,6 +13,19 @@ use super::{Compression, Config, SubscriptionType};
 
 const WHAT: &str = "the Pulsar URL";
 const FORM: &str = "it must look like pulsar://host:6650,host2:6650/tenant/namespace?key=value";
+
+const TYPES: [(&str, SubscriptionType); 4] = [
+    ("shared", SubscriptionType::Shared),
+    ("key_shared", SubscriptionType::KeyShared),
+    ("failover", SubscriptionType::Failover),
+    ("exclusive", SubscriptionType::Exclusive),
+];
+const CODECS: [(&str, Compression); 4] = [
+    ("none", Compression::None),
+    ("lz4", Compression::Lz4),
+    ("zlib", Compression::Zlib),
+    ("zstd", Compression::Zstd),
+];
 
 fn invalid(reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what: WHAT, reason: reason.into() }
@@ -114,9 +128,9 @@ fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, Con
         "tokenfile" => config.with_token_file(value),
         "cacertfile" => config.with_authority(value),
         "name" => config.with_name(value),
-        "subscription_type" => config.with_subscription_type(subscription_type(value)?),
+        "subscription_type" => config.with_subscription_type(choice("subscription_type", value, &TYPES)?),
         "subscription" => config.with_subscription(value),
-        "compression" => config.with_compression(compression(value)?),
+        "compression" => config.with_compression(choice("compression", value, &CODECS)?),
         "partitions" => config.with_partitions(number("partitions", value)?)?,
         "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?)?,
         "connect_timeout" => config.with_connect_timeout(millis("connect_timeout", value)?)?,
@@ -126,38 +140,9 @@ fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, Con
         "partitions_refresh" => config.with_partitions_refresh(millis("partitions_refresh", value)?)?,
         "probe" => config.with_probe(millis("probe", value)?)?,
         "chunk_timeout" => config.with_chunk_timeout(millis("chunk_timeout", value)?)?,
-        "accept_message_loss" => {
-            let accept = value
-                .parse()
-                .map_err(|_| invalid_value("accept_message_loss", "it must be true or false"))?;
-            config.with_accept_message_loss(accept)
-        }
+        "accept_message_loss" => config.with_accept_message_loss(flag("accept_message_loss", value)?),
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         other => return Err(invalid(unknown_key(url, other))),
     })
-}
-
-fn invalid_value(what: &'static str, reason: &str) -> ConfigError {
-    ConfigError::Invalid { what, reason: reason.to_owned() }
-}
-
-fn subscription_type(value: &str) -> Result<SubscriptionType, ConfigError> {
-    match value {
-        "shared" => Ok(SubscriptionType::Shared),
-        "key_shared" => Ok(SubscriptionType::KeyShared),
-        "failover" => Ok(SubscriptionType::Failover),
-        "exclusive" => Ok(SubscriptionType::Exclusive),
-        _ => Err(invalid_value("subscription_type", "it must be shared, key_shared, failover or exclusive")),
-    }
-}
-
-fn compression(value: &str) -> Result<Compression, ConfigError> {
-    match value {
-        "none" => Ok(Compression::None),
-        "lz4" => Ok(Compression::Lz4),
-        "zlib" => Ok(Compression::Zlib),
-        "zstd" => Ok(Compression::Zstd),
-        _ => Err(invalid_value("compression", "it must be none, lz4, zlib or zstd")),
-    }
 }

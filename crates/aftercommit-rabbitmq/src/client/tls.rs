@@ -2,11 +2,11 @@
 
 mod verifier;
 
-use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::driver::query::invalid;
 use aftercommit_core::driver::tls::provider;
 use rustls_connector::rustls::ClientConfig;
 use rustls_connector::rustls::pki_types::pem::PemObject;
@@ -32,7 +32,7 @@ pub(super) fn amqp(config: &Config) -> Result<ClientConfig, ConfigError> {
     })?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| invalid("the process's TLS provider", error))?
+        .map_err(|error| invalid("the process's TLS provider", error.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     Ok(match identity(config)? {
@@ -106,8 +106,4 @@ fn certificates(what: &'static str, path: &Path) -> Result<Vec<CertificateDer<'s
 
 fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, ConfigError> {
     std::fs::read(path).map_err(|error| invalid(what, format!("failed to read {}: {error}", path.display())))
-}
-
-fn invalid(what: &'static str, reason: impl Display) -> ConfigError {
-    ConfigError::Invalid { what, reason: reason.to_string() }
 }

@@ -1,20 +1,18 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a password.
 
-use std::str::FromStr;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::driver::settings::{ENCODING_ADVICE, unknown_key, url_per_host};
+use aftercommit_core::driver::query::{choice, flag, invalid};
+use aftercommit_core::driver::settings::{ENCODING_ADVICE, millis, number, unknown_key, url_per_host};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
 use super::{Config, Host, Hosts, Management, QueueType, Sasl, Secret};
 
-fn invalid(what: &'static str, reason: impl Into<String>) -> ConfigError {
-    ConfigError::Invalid { what, reason: reason.into() }
-}
-
 const WHAT: &str = "the RabbitMQ URL";
+const MECHANISMS: [(&str, Sasl); 2] = [("plain", Sasl::Plain), ("external", Sasl::External)];
+const QUEUE_TYPES: [(&str, QueueType); 2] = [("quorum", QueueType::Quorum), ("classic", QueueType::Classic)];
 
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let urls: Result<Vec<_>, _> = url_per_host(text).iter().map(|url| Url::parse(url)).collect();
@@ -79,15 +77,16 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
                 config = config.with_heartbeat(Duration::from_secs(number("heartbeat", &value)?))?;
             }
             "connection_timeout" => {
-                let timeout = Duration::from_millis(number("connection_timeout", &value)?);
-                config = config.with_connect_timeout(timeout)?;
+                config = config.with_connect_timeout(millis("connection_timeout", &value)?)?;
             }
-            "auth_mechanism" => config.sasl = sasl(&value)?,
+            "auth_mechanism" => {
+                config.sasl = choice("auth_mechanism", &value.to_ascii_lowercase(), &MECHANISMS)?
+            }
             "cacertfile" => config = config.with_authority(value.as_ref()),
             "certfile" => certificate = Some(value.into_owned()),
             "keyfile" => key = Some(value.into_owned()),
             "connection_name" => config.name = value.into_owned(),
-            "queue_type" => config.queue_type = queue_type(&value)?,
+            "queue_type" => config.queue_type = choice("queue_type", &value, &QUEUE_TYPES)?,
             "single_active_consumer" => {
                 config.single_active_consumer = Some(flag("single_active_consumer", &value)?)
             }
@@ -109,30 +108,6 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
         (Some(certificate), Some(key)) => Ok(config.with_client_certificate(certificate, key)),
         (None, None) => Ok(config),
         _ => Err(invalid(WHAT, "certfile and keyfile must be set together")),
-    }
-}
-
-fn flag(what: &'static str, value: &str) -> Result<bool, ConfigError> {
-    value.parse().map_err(|_| invalid(what, "it must be true or false"))
-}
-
-fn number<T: FromStr>(what: &'static str, value: &str) -> Result<T, ConfigError> {
-    value.parse().map_err(|_| invalid(what, "it must be a whole number"))
-}
-
-fn sasl(value: &str) -> Result<Sasl, ConfigError> {
-    match value.to_ascii_lowercase().as_str() {
-        "plain" => Ok(Sasl::Plain),
-        "external" => Ok(Sasl::External),
-        _ => Err(invalid("auth_mechanism", "it must be plain or external")),
-    }
-}
-
-fn queue_type(value: &str) -> Result<QueueType, ConfigError> {
-    match value {
-        "quorum" => Ok(QueueType::Quorum),
-        "classic" => Ok(QueueType::Classic),
-        _ => Err(invalid("queue_type", "it must be quorum or classic")),
     }
 }
 

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use aftercommit_core::{Binding, BrokerError, ConfigError, Subscription};
+use aftercommit_core::{Binding, BrokerError, Subscription};
 use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
@@ -87,27 +87,13 @@ async fn source_queue(config: &Config, client: &Client, of: &Subscription) -> Re
 }
 
 async fn create_source_queue(config: &Config, client: &Client, of: &Subscription) -> Result<(), BrokerError> {
-    let source = &of.source;
-    let for_source = |mut arguments: FieldTable| {
-        if of.requires_order || config.single_active_consumer == Some(true) {
+    let mut variants = unlimited(client, config.queue_type);
+    if of.requires_order || config.single_active_consumer == Some(true) {
+        for arguments in &mut variants {
             arguments.insert(SINGLE_ACTIVE.into(), AMQPValue::Boolean(true));
         }
-        arguments
-    };
-    let Some(limit) = config.delivery_limit else {
-        let variants = unlimited(client, config.queue_type).into_iter().map(for_source).collect();
-        return first_accepted(config, client, source, variants).await;
-    };
-    if limit < 0 && !is_unlimited_by_minus_one(client) {
-        return Err(BrokerError::Config(ConfigError::Invalid {
-            what: "the delivery limit",
-            reason: "before RabbitMQ 4, a negative limit drops each message the first time it is requeued"
-                .to_owned(),
-        }));
     }
-    let mut arguments = for_source(arguments(config.queue_type));
-    arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(limit));
-    queue(config, client, source, arguments).await
+    first_accepted(config, client, &of.source, variants).await
 }
 
 /// RabbitMQ 4 gives quorum queues a default delivery limit, which `-1` disables.

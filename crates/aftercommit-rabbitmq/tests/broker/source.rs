@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{Delay, Redelivered, Redelivery, SettleError, Settled, Subscription};
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
+use serde_json::json;
 
 use crate::support::{Queue, ack, assert_no_delivery, config, take, take_one, text};
 
@@ -85,7 +86,8 @@ async fn dropping_a_source_redelivers_its_unsettled_messages() {
 
 #[tokio::test]
 async fn immediate_release_redelivers_at_once_outside_the_delivery_limit() {
-    let queue = Queue::with(config().with_delivery_limit(2), "now", None).await;
+    let arguments = json!({ "x-queue-type": "quorum", "x-delivery-limit": 2 });
+    let queue = Queue::existing(config(), &arguments, 200).await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
     let mut delivery = take_one(&mut source).await;

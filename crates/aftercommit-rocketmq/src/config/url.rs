@@ -1,12 +1,15 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a secret key.
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::driver::query::{self, choice, invalid};
 use aftercommit_core::driver::settings::{self, millis, number};
 
-use super::{Config, IdFrom, invalid};
+use super::{Config, IdFrom};
 
 const WHAT: &str = "the RocketMQ URL";
 const FORM: &str = "it must look like rocketmq://access_key:secret_key@host:8081,host2:8081?key=value";
+const IDS: [(&str, IdFrom); 3] =
+    [("auto", IdFrom::Auto), ("property", IdFrom::Property), ("key", IdFrom::Key)];
 
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let malformed = |reason: &str| invalid(WHAT, format!("{reason}; {FORM}"));
@@ -33,7 +36,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
 }
 
 fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
-    let flag = |what| value.parse().map_err(|_| invalid(what, "it must be true or false"));
+    let flag = |what| query::flag(what, value);
     match name {
         "nameserver" => config.with_nameserver(value),
         "cluster" => config.with_cluster(value),
@@ -44,12 +47,7 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         }
         "tags" => config.with_tags(value),
         "cacertfile" => config.with_authority(value),
-        "id" => match value {
-            "auto" => Ok(config.with_id(IdFrom::Auto)),
-            "property" => Ok(config.with_id(IdFrom::Property)),
-            "key" => Ok(config.with_id(IdFrom::Key)),
-            _ => Err(invalid("id", "it must be auto, property or key")),
-        },
+        "id" => Ok(config.with_id(choice("id", value, &IDS)?)),
         "fifo" => Ok(config.with_fifo(flag("fifo")?)),
         "accept_delivery_limit" => Ok(config.with_accept_delivery_limit(flag("accept_delivery_limit")?)),
         "accept_start_position" => Ok(config.with_accept_start_position(flag("accept_start_position")?)),

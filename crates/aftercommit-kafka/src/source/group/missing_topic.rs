@@ -23,7 +23,8 @@ impl MissingTopic {
         health: &SourceHealth,
         timeout: Duration,
     ) {
-        let (mut due, now) = (self.0.lock(), Instant::now());
+        let mut due = self.0.lock();
+        let now = Instant::now();
         *due = health.reason(Aspect::Topic).map(|_| due.unwrap_or(now + INTERVAL));
         if due.take_if(|due| *due <= now).is_some()
             && let Ok(metadata) = client.fetch_metadata(Some(topic), timeout)
