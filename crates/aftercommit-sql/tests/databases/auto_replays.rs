@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, MessageId, RetryPolicy, Subscription};
+use aftercommit_core::{Failure, Message, MessageId, RetryPolicy};
 use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::dead_letters::Objection;
@@ -12,7 +12,7 @@ use aftercommit_model_store::Edit;
 use test_support::suites::AnyStore;
 
 use crate::database::{Database, Store};
-use crate::harness::{Harness, Mode, eventually, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -43,7 +43,7 @@ fn policies() -> [RetryPolicy; 3] {
 }
 
 async fn harness<S: Store>(database: &Database<S>, retry: RetryPolicy) -> Harness<'_, S> {
-    let subscription = Subscription::new("billing", "orders").unwrap().with_retry(retry);
+    let subscription = billing_orders().with_retry(retry);
     Harness::new(database, subscription.failures_in_database()).await
 }
 
@@ -159,7 +159,8 @@ async fn retry_that_an_operator_dead_letters_stays_dead<S: Store>(database: &Dat
     let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
     it.send([message("a", 1)]).await;
     it.expect(0, &[(State::Retrying, 1)]).await;
-    let (admin, store) = (database.store.failure_admin(), database.store.failure_store());
+    let admin = database.store.failure_admin();
+    let store = database.store.failure_store();
     let scope = Scope::of(&it.subscription);
     let triggers = async || store.triggers(&scope).await.unwrap().len();
     eventually(

@@ -1,15 +1,15 @@
 //! An open circuit breaker stops failing readiness when its messages are gone, although none succeeds.
 
-use aftercommit_core::{Broker as _, Failure, Subscription};
+use aftercommit_core::{Broker as _, Failure};
 use aftercommit_model_store::Edit;
 use test_support::model::in_virtual_time;
 
 use crate::database::{Database, Store as _};
-use crate::harness::{Harness, Mode, eventually, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, eventually, message, stop};
 
 #[test]
 fn consumer_is_ready_once_its_failing_messages_are_removed() {
-    let plain = Subscription::new("billing", "orders").unwrap();
+    let plain = billing_orders();
     for subscription in [plain.clone(), plain.failures_in_database()] {
         for mode in [Mode::Single, Mode::Lease] {
             in_virtual_time(async {

@@ -22,7 +22,7 @@ use test_support::suites::AnyStore;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Database, HOUR, SqlStore, Store};
-use crate::harness::{Recorder, eventually, stop};
+use crate::harness::{Recorder, billing_orders, eventually, stop};
 
 on_each_database!(with_model[loss_is_recorded_until_it_is_acknowledged, loss_of_a_broker_with_inexact_counts_is_uncertain], loss_is_recorded_once_its_table_can_be_written);
 
@@ -38,10 +38,6 @@ struct Reporting {
     window: Mutex<Option<Duration>>,
 }
 
-fn orders() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
-}
-
 impl Reporting {
     async fn start(self: &Arc<Self>, store: impl Store) -> Running {
         self.run(Consumer::new(AnyStore::full(store), Recorder::default()).operator_control(false)).await
@@ -49,8 +45,8 @@ impl Reporting {
 
     async fn run(self: &Arc<Self>, consumer: Consumer<AnyStore>) -> Running {
         logs::capture();
-        self.declare(&orders()).await.unwrap();
-        consumer.start(self.clone(), orders()).await.unwrap()
+        self.declare(&billing_orders()).await.unwrap();
+        consumer.start(self.clone(), billing_orders()).await.unwrap()
     }
 
     fn set_state(&self, state: SourceState) {
@@ -250,11 +246,11 @@ fn startup_declares_no_deleted_queue_while_an_outage_hides_its_loss() {
             broker.inner.delete_queue("orders");
             let store = database.connect(4);
             database.set_available(fails_lookups);
-            let result = declare(&store, &*broker, &orders()).await;
+            let result = declare(&store, &*broker, &billing_orders()).await;
             assert!(result.is_err_and(|error| error.is_retryable()), "fails_lookups: {fails_lookups}");
             assert_eq!(broker.inner.depth("orders"), None);
             database.set_available(true);
-            declare(&store, &broker.inner, &orders()).await.unwrap();
+            declare(&store, &broker.inner, &billing_orders()).await.unwrap();
             assert_eq!(recorded(&store).await.len(), 1);
         });
     }
@@ -299,7 +295,8 @@ fn derived_retention_follows_the_window_and_prunes_nothing_while_it_is_unknown()
         in_virtual_time(async {
             let broker = Arc::new(Reporting { window: Mutex::new(Some(HOUR)), ..Reporting::default() });
             let database = Database::model().await;
-            let retention = Retention::for_republished_sources(&*broker, &[&orders()], 2 * HOUR).await;
+            let retention =
+                Retention::for_republished_sources(&*broker, &[&billing_orders()], 2 * HOUR).await;
             let consumer =
                 Consumer::new(AnyStore::full(database.sandbox.store(4).await.unwrap()), Recorder::default());
             let running = broker.run(consumer.retention(retention.unwrap().unwrap())).await;

@@ -11,7 +11,7 @@ use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Database, HOUR, Store, billing, granted, is_held, key};
-use crate::sandbox;
+use crate::postgres::shared_sandbox;
 
 /// Well below the default lock timeout.
 const BRIEF: Duration = Duration::from_secs(6);
@@ -94,8 +94,7 @@ fn only_a_consumers_claim_waits_briefly_on_the_model() {
 
 #[tokio::test]
 async fn only_a_consumers_claim_waits_briefly_on_postgres() {
-    let sandbox =
-        sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox = shared_sandbox().await;
     // The protocol for a transaction pooler.
     let (server, options) =
         (sandbox.server().extra_float_digits(None), sandbox.options().named_statements(false));

@@ -11,6 +11,7 @@ use test_support::until::until_true;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, Store, billing};
+use crate::harness::billing_orders;
 
 on_each_database!(
     with_model [
@@ -61,7 +62,8 @@ async fn more_subscriptions_than_connections_leave_two_connections_free<S: Store
 async fn message_recorded_under_a_former_position_id_is_a_duplicate<S: Store + Clone>(
     database: &Database<S>,
 ) {
-    let (broker, subscription) = (crate::sandbox::broker(), Subscription::new("billing", "orders").unwrap());
+    let broker = crate::sandbox::broker();
+    let subscription = billing_orders();
     let at = |position: &str| Origin { position: Some(position.to_owned()), ..Origin::new("orders") };
     for (current, former) in [("new-1", "old-1"), ("new-2", "old-2"), ("new-3", "old-3")] {
         let mut message = Message::new("");
@@ -82,7 +84,8 @@ async fn message_recorded_under_a_former_position_id_is_a_duplicate<S: Store + C
 }
 
 async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone>(database: &Database<S>) {
-    let (broker, subscription) = (crate::sandbox::broker(), Subscription::new("billing", "orders").unwrap());
+    let broker = crate::sandbox::broker();
+    let subscription = billing_orders();
     for id in ["1", "2"] {
         send(&*broker, &subscription, Message::new("null").with_id(id).with_key("key")).await;
     }
@@ -116,7 +119,8 @@ async fn inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(database
 #[tokio::test]
 async fn slow_key_does_not_delay_other_keys() {
     let database = Database::postgres().await;
-    let (broker, subscription) = (crate::sandbox::broker(), Subscription::new("billing", "orders").unwrap());
+    let broker = crate::sandbox::broker();
+    let subscription = billing_orders();
     for number in 0..60 {
         let key = if number < 10 { "slow".to_owned() } else { number.to_string() };
         send(&*broker, &subscription, Message::new("").with_id(number.to_string()).with_key(key)).await;

@@ -14,7 +14,8 @@ use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
 
-use crate::sandbox::{mysql, postgres, sqlite};
+use crate::postgres::shared_sandbox;
+use crate::sandbox::{mysql, sqlite};
 
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
@@ -161,8 +162,7 @@ pub(crate) struct Database<S: Store> {
 
 impl Database<PgInbox> {
     pub(crate) async fn postgres() -> Self {
-        Self::open(postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap())
-            .await
+        Self::open(shared_sandbox().await).await
     }
 }
 
@@ -197,6 +197,11 @@ impl<S: Store> Database<S> {
 
     pub(crate) async fn remove(self) {
         self.sandbox.tear_down().await.unwrap();
+    }
+
+    /// A store with its own pool, as another process has.
+    pub(crate) async fn other_store(&self) -> S {
+        self.sandbox.store(6).await.unwrap()
     }
 
     /// Simulates elapsed time, by moving every stored time into the past.

@@ -25,9 +25,8 @@ on_each_database!(
     invalid_settings_are_refused,
 );
 
-/// With its own pool, as another process has.
 async fn instance<S: Store>(database: &Database<S>) -> Deduplicator<S> {
-    Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing").start().await.unwrap()
+    Deduplicator::builder(database.other_store().await, "billing").start().await.unwrap()
 }
 
 async fn act<S: Store>(database: &Database<S>, db: &mut S::Connection, act: Act<'_>) -> Result<(), Failure> {
@@ -109,19 +108,16 @@ async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<
         entered.notify_one();
         std::future::pending::<Result<(), Failure>>().await
     };
-    let inbox = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing")
-        .lanes(1)
-        .start()
-        .await
-        .unwrap();
+    let inbox =
+        Deduplicator::builder(database.other_store().await, "billing").lanes(1).start().await.unwrap();
     tokio::select! {
         result = inbox.once("a", &hang) => panic!("{result:?}"),
         () = entered.notified() => {}
     }
     assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
 
-    let short_deadline = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing")
-        .deadline(Duration::from_millis(50));
+    let short_deadline =
+        Deduplicator::builder(database.other_store().await, "billing").deadline(Duration::from_millis(50));
     let error = short_deadline.start().await.unwrap().once("b", &hang).await.unwrap_err();
     assert!(matches!(error, OnceError::DeadlineExceeded(_)) && error.is_retryable(), "{error:?}");
     assert_eq!(apply(database, &inbox, "b").await.unwrap(), Some(()));
@@ -130,7 +126,7 @@ async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<
 
 async fn deadline_includes_waiting_for_a_lane_or_another_call<S: Store>(database: &Database<S>) {
     let (first, entered, release) = (instance(database).await, Notify::new(), Notify::new());
-    let builder = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing");
+    let builder = Deduplicator::builder(database.other_store().await, "billing");
     let second = builder.lanes(1).deadline(Duration::from_millis(200)).start().await.unwrap();
     let hold = async |_: &mut S::Connection| {
         entered.notify_one();
@@ -174,8 +170,7 @@ async fn ids_are_validated_and_scoped_by_consumer<S: Store>(database: &Database<
         let error = apply(database, &inbox, id).await.unwrap_err();
         assert!(matches!(error, OnceError::Id(_)) && !error.is_retryable(), "{error:?}");
     }
-    let other =
-        Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "shipping").start().await.unwrap();
+    let other = Deduplicator::builder(database.other_store().await, "shipping").start().await.unwrap();
     for (inbox, id, expected) in
         [(&inbox, "a", Some(())), (&inbox, "A", Some(())), (&other, "a", Some(())), (&inbox, "a", None)]
     {
@@ -193,7 +188,7 @@ async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store>(da
     apply(database, &inbox, "during the backlog").await.unwrap();
     database.pass(HOUR / 2).await;
 
-    let builder = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing");
+    let builder = Deduplicator::builder(database.other_store().await, "billing");
     let _pruning = builder.retention(Duration::from_secs(5)).start().await.unwrap();
     let ids = async || Vec::from_iter(database.sandbox.claims().await.unwrap().into_iter().map(|(_, id)| id));
     eventually(&ids, vec!["during the backlog".to_owned()]).await;
@@ -202,7 +197,7 @@ async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store>(da
 }
 
 async fn invalid_settings_are_refused<S: Store>(database: &Database<S>) {
-    let builder = async |name| Deduplicator::builder(database.sandbox.store(6).await.unwrap(), name);
+    let builder = async |name| Deduplicator::builder(database.other_store().await, name);
     for invalid in [
         builder("").await,
         builder("billing").await.lanes(0),

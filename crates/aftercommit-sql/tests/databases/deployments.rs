@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use aftercommit_core::driver::handling::Handling;
-use aftercommit_core::{Failure, Fault, Message, Subscription};
+use aftercommit_core::{Failure, Fault, Message};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::deployment::{Deployment, Stage};
 use aftercommit_inbox::{BatchHandler, Consumer, Handled, Handler};
@@ -12,7 +12,7 @@ use aftercommit_outbox::{Cancellation, OutboxStore as _};
 use async_trait::async_trait;
 
 use crate::database::{Database, HOUR, Store, billing};
-use crate::harness::{Harness, eventually, message, stop};
+use crate::harness::{Harness, billing_orders, eventually, message, stop};
 use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 
 on_each_database!(
@@ -137,11 +137,9 @@ async fn only_messages_that_are_new_in_a_rebuild_append_events<S: ProducerStore>
     let tables = [projection(&database.store).await];
     let history = || (0..20).map(|number| message("old", number)).chain([message("bad", 0)]);
     for consumer in consumers {
-        let it =
-            Harness::new(database, Subscription::new("billing", "orders").unwrap().failures_in_database())
-                .await;
+        let it = Harness::new(database, billing_orders().failures_in_database()).await;
         let start = async |fails| {
-            let store = it.store().await;
+            let store = database.other_store().await;
             let outbox = store.new_outbox();
             let consumer = consumer(store, Announcer { outbox, fails });
             consumer.start(Arc::new(it.broker.connect()), it.subscription.clone()).await.unwrap()

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use aftercommit_core::{EventType, Failure, Message, RetryPolicy, Subscription};
+use aftercommit_core::{EventType, Failure, Message, RetryPolicy};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{
     Consumer, Handled, Lease, LeaseRouter, Router, leased, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn,
@@ -12,7 +12,7 @@ use aftercommit_sql::SqliteInbox;
 use sqlx::{Connection as _, SqliteConnection};
 
 use crate::database::{Database, HOUR};
-use crate::harness::{Harness, stop};
+use crate::harness::{Harness, billing_orders, stop};
 
 struct Label(&'static str);
 
@@ -69,14 +69,11 @@ async fn run(
     let database = Database::sqlite().await;
     let harness = Harness::new(
         &database,
-        Subscription::new("billing", "orders")
-            .unwrap()
-            .failures_in_database()
-            .with_retry(RetryPolicy::new([HOUR]).unwrap()),
+        billing_orders().failures_in_database().with_retry(RetryPolicy::new([HOUR]).unwrap()),
     )
     .await;
     harness.send(messages.iter().map(|&(id, body)| Message::new(body).with_id(id).with_type(id))).await;
-    let running = harness.start(consumer(harness.store().await)).await;
+    let running = harness.start(consumer(database.other_store().await)).await;
     let rows = Vec::from_iter((dead_letters > 0).then_some((State::Dead, dead_letters as u64)));
     harness.expect(messages.len() - dead_letters, &rows).await;
     stop(running).await;

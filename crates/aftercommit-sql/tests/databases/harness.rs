@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::dead_letters::State;
+use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Running};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_model_store::Edit;
@@ -64,9 +65,30 @@ impl<S: InboxStore> Handler<S> for Recorder {
     }
 }
 
+/// The subscription of `billing` to the queue `orders`, with failures at the broker.
+pub(crate) fn billing_orders() -> Subscription {
+    Subscription::new("billing", "orders").unwrap()
+}
+
 /// A message whose id and body are `key-number`.
 pub(crate) fn message(key: &str, number: u64) -> Message {
     Message::new(format!("{key}-{number}")).with_id(format!("{key}-{number}")).with_key(key.to_owned())
+}
+
+/// A message as a row of the failure table.
+pub(crate) fn record(scope: &Scope, message: Message) -> Record {
+    let id = message.resolved_id();
+    Record::new(scope, Arc::new(message), id)
+}
+
+/// Stores messages that have not failed.
+pub(crate) async fn enqueue(
+    store: &impl InboxStore,
+    scope: &Scope,
+    messages: impl IntoIterator<Item = Message>,
+) {
+    let records: Vec<_> = messages.into_iter().map(|message| record(scope, message)).collect();
+    store.failure_store().enqueue(scope, &records).await.unwrap();
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -106,14 +128,16 @@ impl<'a, S: Store> Harness<'a, S> {
         }
     }
 
-    /// A store with its own pool, as another process has.
-    pub(crate) async fn store(&self) -> S {
-        self.database.sandbox.store(6).await.unwrap()
+    /// Stores messages in the subscription's scope, and returns that.
+    pub(crate) async fn enqueue(&self, messages: impl IntoIterator<Item = Message>) -> Scope {
+        let scope = Scope::of(&self.subscription);
+        enqueue(&self.database.store, &scope, messages).await;
+        scope
     }
 
-    /// Like [`store`](Self::store). Consumers on it are compiled once for all databases.
+    /// A store with its own pool. Consumers on it are compiled once for all databases.
     pub(crate) async fn any_store(&self) -> AnyStore {
-        AnyStore::full(self.store().await)
+        AnyStore::full(self.database.other_store().await)
     }
 
     pub(crate) async fn consumer(&self, mode: Mode) -> Consumer<AnyStore> {
@@ -132,6 +156,11 @@ impl<'a, S: Store> Harness<'a, S> {
 
     pub(crate) async fn start(&self, consumer: Consumer<impl InboxStore>) -> Running {
         consumer.start(Arc::new(self.broker.connect()), self.subscription.clone()).await.unwrap()
+    }
+
+    /// Starts an instance with the default settings.
+    pub(crate) async fn run(&self, mode: Mode) -> Running {
+        self.start(self.consumer(mode).await).await
     }
 
     /// Starts an instance that receives nothing from the broker, like one without partitions.

@@ -12,7 +12,7 @@ use aftercommit_inbox::driver::{LeaseStore, Session};
 use futures_util::future::join_all;
 
 use crate::database::{Database, HOUR, SqlStore as _, Store, granted, key};
-use crate::sandbox;
+use crate::postgres::shared_sandbox;
 
 on_each_database!(
     with_model [
@@ -127,10 +127,7 @@ async fn acquisition_that_waits_for_a_completion_returns_done_on_postgres() {
 
 #[tokio::test]
 async fn lease_expiry_ignores_time_zone_and_isolation_level_on_postgres() {
-    let sandbox = sandbox::postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap())
-        .await
-        .unwrap()
-        .serializable();
+    let sandbox = shared_sandbox().await.serializable();
     let mut stores = Vec::new();
     for zone in ["Asia/Shanghai", "America/New_York"] {
         let store = sandbox.store(1).await.unwrap();

@@ -1,7 +1,7 @@
 //! Tables that another migration tool created, or that have lost their rows.
 
 use aftercommit_conformance::driver::store::StoreSandbox as _;
-use aftercommit_core::{Failure, Subscription};
+use aftercommit_core::Failure;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_outbox::OutboxStore as _;
@@ -12,7 +12,7 @@ use sqlx::migrate::{Migrate, MigrateError, Migrator};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Row as _};
 
 use crate::database::Database;
-use crate::harness::{Harness, Mode, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, message, stop};
 use crate::producer_store::{ProducerStore, event, publish_ids};
 
 on_each_database!(
@@ -167,11 +167,11 @@ async fn truncated_tables_work_after_migrate<S: Catalog>(database: &Database<S>)
     tokio::try_join!(database.sandbox.migrate(store), database.sandbox.migrate(store)).unwrap();
     assert_eq!(store.definitions().await, migrated);
 
-    let subscription = Subscription::new("billing", "orders").unwrap().failures_in_database();
+    let subscription = billing_orders().failures_in_database();
     let harness = Harness::new(database, subscription).await;
     harness.recorder.fail("a-1", 1, Failure::poison);
     harness.send([message("a", 1), message("b", 1)]).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(1, &[(State::Dead, 1)]).await;
     stop(running).await;
 

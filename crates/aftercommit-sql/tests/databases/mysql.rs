@@ -18,7 +18,7 @@ mod handlers;
 mod imitated;
 mod plain;
 mod pools;
-mod private_server;
+pub(crate) mod private_server;
 mod producers;
 mod read_only;
 mod setup;

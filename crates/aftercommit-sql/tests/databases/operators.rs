@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
+use aftercommit_core::{Failure, FailureStorage, RetryPolicy};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::audit::{AuditFilter, Change, Progress, Status};
 use aftercommit_inbox::driver::control::Activity;
 use aftercommit_model_store::Edit;
 
 use crate::database::{Database, HOUR, SqlStore, Store};
-use crate::harness::{Harness, Mode, eventually, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -21,9 +21,9 @@ on_each_database!(
 
 async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(database: &Database<S>) {
     let retry = RetryPolicy::new([HOUR]).unwrap();
-    let subscription =
-        Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
-    let (harness, control) = (Harness::new(database, subscription).await, database.store.consumer_control());
+    let subscription = billing_orders().with_retry(retry).failures_in_database();
+    let harness = Harness::new(database, subscription).await;
+    let control = database.store.consumer_control();
     for consumer in ["billing", "stopped"] {
         let mut old = Activity::default();
         (old.consumer, old.source, old.handled) = (consumer.to_owned(), "retired".to_owned(), 1000);
@@ -32,9 +32,9 @@ async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(dat
     database.store.edit(Edit::AgeActivity(HOUR)).await;
     harness.recorder.fail("k0-0", 1, Failure::poison);
     harness.recorder.fail("k1-0", 1, Failure::transient);
-    let mut running = harness.start(harness.consumer(Mode::Single).await).await;
+    let mut running = harness.run(Mode::Single).await;
     for mode in [Mode::Batch, Mode::Lease] {
-        running = running.join(harness.start(harness.consumer(mode).await).await);
+        running = running.join(harness.run(mode).await);
     }
     harness.send((0..40).map(|key| message(&format!("k{key}"), 0))).await;
     harness.expect(38, &[(State::Dead, 1), (State::Retrying, 1)]).await;

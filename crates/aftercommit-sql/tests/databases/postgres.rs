@@ -22,18 +22,38 @@ mod time_settings;
 
 use std::time::Duration;
 
+use aftercommit_conformance::driver::poll::Pacer;
 use aftercommit_core::MessageId;
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
 use aftercommit_sql::driver::PgSession;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::PgConnectOptions;
+use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use crate::database::billing;
 use crate::sandbox::postgres::{Sandbox, claimed};
 
-async fn shared_sandbox() -> Sandbox {
+pub(crate) async fn shared_sandbox() -> Sandbox {
     Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap()
+}
+
+/// A sandbox on a server of its own, with further lines of postgresql.conf.
+async fn private_sandbox(extra_config: &str) -> (Node, Sandbox) {
+    let node = Node::start(NodeOptions { extra_config }).unwrap();
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    (node, sandbox)
+}
+
+/// Makes commits wait for a synchronous standby that does not exist.
+fn lose_standby(node: &Node) {
+    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
+    node.restart(Shutdown::Fast).unwrap();
+}
+
+fn set_read_only(node: &Node, value: &str) {
+    let alter = format!("ALTER DATABASE aftercommit SET default_transaction_read_only = {value}");
+    node.sql(&format!("BEGIN READ WRITE; {alter}; COMMIT")).unwrap();
 }
 
 /// A store over migrated tables.
@@ -75,4 +95,20 @@ async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>)
 async fn expect_new(store: &PgInbox, text: &str) {
     let mut session = store.open().await.unwrap();
     assert!(handle(&mut session, text).await, "{text} is a duplicate");
+}
+
+/// Repeats a query of the schema's statistics until its first column shows that they are complete. Returns the second column.
+async fn settled_statistic(sandbox: &Sandbox, sql: &'static str, is_complete: impl Fn(i64) -> bool) -> i64 {
+    let mut observer = sandbox.observe().await.unwrap();
+    let counted = async {
+        let mut pacer = Pacer::start();
+        loop {
+            let query = sqlx::query_as::<_, (i64, i64)>(sql).bind(sandbox.schema());
+            match query.fetch_one(&mut observer).await.unwrap() {
+                (progress, value) if is_complete(progress) => return value,
+                _ => pacer.pause().await,
+            }
+        }
+    };
+    within(Duration::from_secs(60), "the statistics", counted).await
 }

@@ -101,7 +101,8 @@ async fn one_instance_gets_the_turn_to_prune<S: Store>(db: &Database<S>) {
 
 /// Takes the turn to prune, moves its time into the future, and returns whether the next report gets another.
 async fn may_prune_with_a_turn_ahead<S: Store>(db: &Database<S>, ahead: Duration) -> bool {
-    let (store, mut report) = (&db.store, report("orders", "a", Some(1)));
+    let store = &db.store;
+    let mut report = report("orders", "a", Some(1));
     report.prune_interval = Some(HOUR);
     report.consumed_through = Some(store.record_progress(&report).await.unwrap().now);
     assert!(store.record_progress(&report).await.unwrap().may_prune);
@@ -119,7 +120,8 @@ async fn pruning_resumes_after_the_clock_is_set_back<S: Store>(db: &Database<S>)
 }
 
 async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(db: &Database<S>) {
-    let (control, mut instance) = (db.store.consumer_control(), Instance::default());
+    let control = db.store.consumer_control();
+    let mut instance = Instance::default();
     (instance.consumer, instance.state) = ("billing".to_owned(), InstanceState::CircuitOpen);
     control.heartbeat(&instance).await.unwrap();
     (instance.lag, instance.last_error) = (Some(7), Some("it's\0 {pauses}".to_owned()));
@@ -134,7 +136,8 @@ async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(
 }
 
 async fn heartbeats_do_not_exhaust_the_pool_during_an_open_transaction<S: Store>(db: &Database<S>) {
-    let (control, instance) = (db.store.consumer_control(), Instance::default());
+    let control = db.store.consumer_control();
+    let instance = Instance::default();
     let mut handler = db.store.open().await.unwrap();
     handler.begin().await.unwrap();
     let heartbeats = futures_util::future::try_join_all((0..20).map(|_| control.heartbeat(&instance)));
@@ -157,7 +160,8 @@ async fn latest_success_of_each_source_is_kept<S: Store>(db: &Database<S>) {
 }
 
 async fn concurrent_calls_get_their_own_results<S: Store>(db: &Database<S>) {
-    let (control, failures) = (db.store.consumer_control(), db.store.failure_store());
+    let control = db.store.consumer_control();
+    let failures = db.store.failure_store();
     let scopes = ["a", "b", "c", "b"].map(|name| Scope::of(&Subscription::new(name, "orders").unwrap()));
     let call = async |scope: &Scope| {
         let mut instance = Instance::default();

@@ -10,8 +10,8 @@ use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailu
 use test_support::suites::AnyStore;
 
 use crate::database::{Database, Store};
-use crate::harness::{Harness, Mode, message, stop};
-use crate::stored_failures::{enqueue, hourly, orders};
+use crate::harness::{Harness, Mode, billing_orders, message, stop};
+use crate::stored_failures::{hourly, orders};
 
 on_each_database!(with_model [
     messages_wait_for_rows_of_a_former_key,
@@ -41,7 +41,7 @@ async fn replay<S: Store>(database: &Database<S>) {
 }
 
 fn at_broker() -> Subscription {
-    Subscription::new("billing", "orders").unwrap().with_retry(hourly().blocking_keys())
+    billing_orders().with_retry(hourly().blocking_keys())
 }
 
 async fn messages_wait_for_rows_of_a_former_key<S: Store>(database: &Database<S>) {
@@ -57,7 +57,7 @@ async fn messages_wait_for_rows_of_a_former_key<S: Store>(database: &Database<S>
         harness.send([keyless("a", 1), message("b", 0)]).await;
         harness.expect(1, &[(state, 1), (Waiting, 1)]).await;
         // Keys are leased in the order in which they became due, so the waiting row has had its turn before this one.
-        enqueue(&harness, [message("c", 0)]).await;
+        harness.enqueue([message("c", 0)]).await;
         harness.expect(2, &[(state, 1), (Waiting, 1)]).await;
         replay(database).await;
         harness.make_due().await;
@@ -92,7 +92,7 @@ async fn row_without_a_recorded_rule_is_found_behind_many_newer_ones<S: Store>(d
     let harness = Harness::new(database, orders(hourly().blocking_dead_letters())).await;
     harness.recorder.fail("a-0", 1, Failure::poison);
     harness.recorder.fail("b-0", 1, Failure::transient);
-    enqueue(&harness, [message("a", 0)].into_iter().chain((0..1200).map(|n| message("b", n)))).await;
+    harness.enqueue([message("a", 0)].into_iter().chain((0..1200).map(|n| message("b", n)))).await;
     harness.send([message("a", 1)]).await;
     let running = harness.start(by_prefix(&harness, 2).await).await;
     harness.expect(0, &[(Dead, 1), (Retrying, 1), (Waiting, 1200)]).await;
@@ -105,7 +105,7 @@ async fn row_without_a_recorded_rule_is_found_behind_many_newer_ones<S: Store>(d
 async fn replayed_row_of_a_former_key_blocks_its_current_key<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
     harness.recorder.fail("a-0", 1, Failure::poison);
-    enqueue(&harness, [keyless("a", 0)]).await;
+    harness.enqueue([keyless("a", 0)]).await;
     let running = harness.start(by_prefix(&harness, 1).await).await;
     harness.expect(0, &[(Dead, 1)]).await;
     harness.send([keyless("a", 1)]).await;
@@ -140,9 +140,9 @@ async fn rows_run_in_order_after_a_return_to_the_broker<S: Store>(database: &Dat
         let harness = Harness::new(database, at_broker()).await;
         harness.recorder.fail("a-0", 99, Failure::transient);
         harness.recorder.fail("b-0", 99, Failure::poison);
-        enqueue(&harness, [message("a", 0)]).await;
+        harness.enqueue([message("a", 0)]).await;
         harness.send([message("a", 1), message("b", 0), message("c", 0)]).await;
-        let running = harness.start(harness.consumer(mode).await).await;
+        let running = harness.run(mode).await;
         // The new dead letter is at the broker.
         harness.expect(1, &[(Retrying, 1), (Waiting, 1)]).await;
         harness.recorder.fail("a-0", 0, Failure::transient);
@@ -155,9 +155,9 @@ async fn rows_run_in_order_after_a_return_to_the_broker<S: Store>(database: &Dat
 
 async fn consumer_with_failures_at_the_broker_finds_later_rows<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, at_broker()).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.recorder.fail("a-0", 1, Failure::transient);
-    enqueue(&harness, [message("a", 0)]).await;
+    harness.enqueue([message("a", 0)]).await;
     harness.send([message("a", 1)]).await;
     harness.expect(0, &[(Retrying, 1), (Waiting, 1)]).await;
     stop(running).await;

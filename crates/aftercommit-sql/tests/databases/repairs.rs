@@ -1,16 +1,14 @@
 //! Finding overtaken dead letters, dead-lettering retries, and moving rows to another source.
 
-use std::sync::Arc;
-
 use aftercommit_core::{Failure, FailureClass, Fault, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
-use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Record, Scope, Transition};
+use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Scope, Transition};
 use aftercommit_inbox::driver::{Failures, Session as _};
 use time::OffsetDateTime;
 
 use crate::database::{Database, HOUR, Store};
-use crate::harness::{Harness, Mode, message, stop};
+use crate::harness::{Harness, Mode, enqueue, message, record, stop};
 
 on_each_database!(with_model [
     only_an_applied_newer_message_overtakes_a_dead_letter,
@@ -36,20 +34,6 @@ async fn overtaken<S: Store>(database: &Database<S>, filter: DeadLetterFilter) -
     found
 }
 
-fn record(scope: &Scope, message: Message) -> Record {
-    let id = message.resolved_id();
-    Record::new(scope, Arc::new(message), id)
-}
-
-async fn enqueue<S: Store>(
-    database: &Database<S>,
-    scope: &Scope,
-    messages: impl IntoIterator<Item = Message>,
-) {
-    let records = Vec::from_iter(messages.into_iter().map(|message| record(scope, message)));
-    database.store.failure_store().enqueue(scope, &records).await.unwrap();
-}
-
 /// Stores a failure of `a-0`, as the instance does that has loaded its row.
 async fn retry<S: Store>(database: &Database<S>, scope: &Scope, row: i64) {
     let (now, mut session) = (OffsetDateTime::now_utc(), database.store.open().await.unwrap());
@@ -73,16 +57,16 @@ async fn only_an_applied_newer_message_overtakes_a_dead_letter<S: Store>(databas
         for id in ["a-0", "a-1", "a-3", "b-0", "b-1", "c-1", "d-0", "e-0"] {
             harness.recorder.fail(id, 99, Failure::poison);
         }
-        enqueue(database, &Scope::of(&harness.subscription), [message("e", 0), message("e", 1)]).await;
+        harness.enqueue([message("e", 0), message("e", 1)]).await;
         for (key, count) in [("a", 4), ("b", 2), ("c", 2), ("d", 1)] {
             harness.send((0..count).map(|n| message(key, n))).await;
         }
-        let first = harness.start(harness.consumer(mode).await).await;
+        let first = harness.run(mode).await;
         harness.expect(3, &[(Dead, 8)]).await;
         stop(first).await;
         // Redeliveries are not newer.
         harness.send([message("c", 0), message("c", 1), message("b", 0), message("d", 1)]).await;
-        let second = harness.start(harness.consumer(mode).await).await;
+        let second = harness.run(mode).await;
         harness.expect(4, &[(Dead, 8)]).await;
         stop(second).await;
         let expected = ["a-0 overtaken", "a-1 overtaken", "d-0 overtaken", "e-0 overtaken"];
@@ -100,7 +84,7 @@ async fn overtaking_is_unknown_without_blocking_keys<S: Store>(database: &Databa
     let harness = Harness::new(database, subscription("orders").with_retry(RetryPolicy::default())).await;
     harness.recorder.fail("a-0", 2, Failure::poison);
     harness.send([message("a", 0), Message::new("a-0").with_id("keyless")]).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(0, &[(Dead, 2)]).await;
     assert_eq!(overtaken(database, DeadLetterFilter::new()).await, ["a-0 maybeOvertaken"]);
     stop(running).await;
@@ -108,8 +92,9 @@ async fn overtaking_is_unknown_without_blocking_keys<S: Store>(database: &Databa
 
 async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, subscription("orders")).await;
-    let (scope, admin) = (Scope::of(&harness.subscription), database.store.failure_admin());
-    enqueue(database, &scope, (0..3).map(|n| message("a", n))).await;
+    let scope = Scope::of(&harness.subscription);
+    let admin = database.store.failure_admin();
+    enqueue(&database.store, &scope, (0..3).map(|n| message("a", n))).await;
     let row = lease(database, &scope).await;
     retry(database, &scope, row).await;
     assert_eq!(admin.dead_letter(&[row, row + 1]).await.unwrap(), [row]);
@@ -124,7 +109,7 @@ async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(databas
     drop(session);
 
     harness.make_due().await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(2, &[(Dead, 1)]).await;
     assert_eq!(overtaken(database, DeadLetterFilter::new()).await, ["a-0 overtaken"]);
     assert_eq!(admin.entries(&[row]).await.unwrap()[0].letter.error.as_deref(), Some("timed out"));
@@ -135,11 +120,11 @@ async fn moved_rows_keep_their_order_and_identity<S: Store>(database: &Database<
     let harness = Harness::new(database, subscription("orders")).await;
     let (old, new) = (Scope::of(&subscription("old")), Scope::of(&harness.subscription));
     let admin = database.store.failure_admin();
-    enqueue(database, &old, (0..205).map(|n| message("a", n))).await;
+    enqueue(&database.store, &old, (0..205).map(|n| message("a", n))).await;
     let leased = lease(database, &old).await;
     retry(database, &old, leased).await;
-    enqueue(database, &old, [Message::new("keyless").with_id("keyless")]).await;
-    enqueue(database, &new, [message("a", 204)]).await;
+    enqueue(&database.store, &old, [Message::new("keyless").with_id("keyless")]).await;
+    enqueue(&database.store, &new, [message("a", 204)]).await;
     assert_eq!(admin.move_rows(&old, &new, 0).await.unwrap_err().fault(), Fault::Conflict);
 
     harness.make_due().await;
@@ -151,10 +136,10 @@ async fn moved_rows_keep_their_order_and_identity<S: Store>(database: &Database<
 
     // The instance whose lease expired changes nothing, and a redelivery adds no row.
     retry(database, &old, leased).await;
-    enqueue(database, &new, [message("a", 7)]).await;
+    enqueue(&database.store, &new, [message("a", 7)]).await;
     harness.expect(0, &[(Retrying, 1), (Waiting, 206)]).await;
     harness.send([message("a", 205)]).await;
-    let running = harness.start(harness.consumer(Mode::Batch).await).await;
+    let running = harness.run(Mode::Batch).await;
     harness.expect(207, &[]).await;
     assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..206));
     stop(running).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Fault, MessageId, StoreError, Subscription};
+use aftercommit_core::{Fault, MessageId, StoreError};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::InboxAdmin as _;
 use aftercommit_inbox::driver::admin::Role;
@@ -16,6 +16,7 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, SqlStore, billing};
+use crate::harness::billing_orders;
 use crate::migrations::Catalog;
 use crate::producer_store::{ProducerStore, event};
 
@@ -117,7 +118,7 @@ async fn prune(store: &impl SqlStore) -> Result<u64, StoreError> {
 
 /// Two old records, of which a stored message needs one.
 async fn fill(owner: &impl SqlStore) {
-    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    let scope = Scope::of(&billing_orders());
     let record = Record::new(&scope, Arc::default(), MessageId::new("needed").ok());
     owner.failure_store().enqueue(&scope, &[record]).await.unwrap();
     owner.execute("INSERT INTO {s}.inbox_messages (consumer_name, message_id) VALUES ('billing', 'needed'), ('billing', 'old')").await;

@@ -222,7 +222,8 @@ async fn revoked_claim_keeps_its_lease_but_marks_nothing<S: ProducerStore>(datab
 }
 
 async fn good_check_does_not_close_a_gap_that_it_has_not_seen<S: ProducerStore>(database: &Database<S>) {
-    let (routes, route) = (database.store.new_outbox(), subscription("required"));
+    let routes = database.store.new_outbox();
+    let route = subscription("required");
     let start = routes.now().await.unwrap().replace_nanosecond(0).unwrap();
     let read =
         async || routes.route(&route).await.unwrap().map(|it| (it.verified_at, it.is_missing, it.version));

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use aftercommit_core::{Failure, Fault, Subscription};
+use aftercommit_core::{Failure, Fault};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, typed_fn};
 use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::SeaOrmConnection;
@@ -15,7 +15,7 @@ use sea_orm::{
 use tokio::sync::Barrier;
 
 use crate::database::{Database, SqlStore as _};
-use crate::harness::{Harness, stop};
+use crate::harness::{Harness, billing_orders, stop};
 use crate::producer_store::{ProducerStore, event, publish_ids};
 use crate::wrapped_errors::Transparent;
 
@@ -51,8 +51,7 @@ async fn once<S: ProducerStore<Connection: Driver>, T>(
     id: &str,
     effect: impl AsyncFnOnce(&SeaOrmConnection<'_, S::Connection>) -> Result<T, Failure>,
 ) -> Result<Option<T>, aftercommit_inbox::OnceError> {
-    let inbox =
-        Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing").start().await.unwrap();
+    let inbox = Deduplicator::builder(database.other_store().await, "billing").start().await.unwrap();
     inbox
         .once(id, async |db| {
             let db = SeaOrmConnection::new(db);
@@ -173,14 +172,13 @@ async fn entities_work_in_handlers_and_spawned_tasks() {
         Ok(Handled::Applied)
     }
     let database = Database::sqlite().await;
-    let harness =
-        Harness::new(&database, Subscription::new("billing", "orders").unwrap().failures_in_database()).await;
+    let harness = Harness::new(&database, billing_orders().failures_in_database()).await;
     harness.send([aftercommit_core::Message::new("1").with_id("a")]).await;
-    let running = harness.start(Consumer::new(harness.store().await, typed_fn(save))).await;
+    let running = harness.start(Consumer::new(database.other_store().await, typed_fn(save))).await;
     harness.expect(1, &[]).await;
     stop(running).await;
 
-    let inbox = Deduplicator::builder(harness.store().await, "billing").start().await.unwrap();
+    let inbox = Deduplicator::builder(database.other_store().await, "billing").start().await.unwrap();
     let webhook = tokio::spawn(async move {
         let id = 2;
         inbox.once("b", async |db| Ok(insert(&SeaOrmConnection::new(db), id).await?)).await?;
@@ -257,14 +255,13 @@ async fn deadlock_in_a_nested_transaction_spends_no_attempt() {
     }
     let database = Database::postgres().await;
     database.store.execute("INSERT INTO {s}.parents VALUES (1), (2)").await;
-    let harness =
-        Harness::new(&database, Subscription::new("billing", "orders").unwrap().failures_in_database()).await;
+    let harness = Harness::new(&database, billing_orders().failures_in_database()).await;
     harness.send(["[1,2]", "[2,1]"].map(|body| aftercommit_core::Message::new(body).with_id(body))).await;
     let schema = database.store.schema().await.unwrap();
     let state =
         std::sync::Arc::new(State { schema, both_locked: Barrier::new(2), calls: AtomicUsize::new(0) });
     let running = harness
-        .start(Consumer::new(harness.store().await, typed_fn(lock_both).with_state(state.clone())))
+        .start(Consumer::new(database.other_store().await, typed_fn(lock_both).with_state(state.clone())))
         .await;
     harness.expect(2, &[]).await;
     stop(running).await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Message, Subscription};
+use aftercommit_core::Message;
 use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_outbox::OutboxAdmin;
@@ -10,6 +10,7 @@ use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::driver::HasOutbox;
 
 use crate::database::{Database, SqlStore};
+use crate::harness::billing_orders;
 
 on_each_database!(
     stored_messages_are_found_by_exact_fields_and_listed_newest_first,
@@ -27,7 +28,7 @@ fn numbers(entries: &[FailureEntry]) -> Vec<usize> {
 async fn stored_messages_are_found_by_exact_fields_and_listed_newest_first<S: SqlStore>(
     database: &Database<S>,
 ) {
-    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    let scope = Scope::of(&billing_orders());
     let rows = Vec::from_iter((0..40_usize).map(|n| {
         // Groups of different sizes, of which one fills a page.
         let mut message = Message::new("").with_id(n.to_string()).with_type((n + 1).ilog2().to_string());

@@ -8,16 +8,17 @@ use aftercommit_inbox::driver::Session as _;
 use aftercommit_outbox::driver::{ClaimRequest, Token};
 use aftercommit_outbox::{Orders, OutboxStore as _};
 use aftercommit_sql::MySqlInboxOptions;
-use test_servers::services::mysql::{Flavor, Node, NodeOptions};
+use test_servers::services::mysql::Flavor;
 
 use crate::database::{HOUR, billing};
 use crate::harness::eventually;
+use crate::mysql::private_server::start;
 use crate::sandbox::mysql::{Sandbox, store_with};
 
+const BINARY_LOG: &str = "log_bin\nserver_id = 1\nsync_binlog = 1";
+
 async fn claim_waits_for_the_replica(flavor: Flavor, install: &str, prefix: &str) {
-    let node =
-        Node::start(NodeOptions { flavor, extra_config: "log_bin\nserver_id = 1\nsync_binlog = 1" }).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = start(flavor, BINARY_LOG).await;
     store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default()).migrate().await.unwrap();
     sandbox
         .execute("INSERT INTO {s}.outbox_events (destination) VALUES ('a'), ('a'), ('a'), ('a'), ('a')")
@@ -77,9 +78,7 @@ async fn claim_waits_for_the_replica_on_mariadb() {
 /// MariaDB reports success for a COMMIT whose wait is killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_wait_confirms_no_inbox_record_on_mariadb() {
-    let extra_config = "log_bin\nserver_id = 1\nsync_binlog = 1";
-    let node = Node::start(NodeOptions { flavor: Flavor::MariaDb, extra_config }).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = start(Flavor::MariaDb, BINARY_LOG).await;
     let store = store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(true));
     store.migrate().await.unwrap();
     node.sql("SET GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = ON")

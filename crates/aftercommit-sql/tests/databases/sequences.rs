@@ -12,7 +12,7 @@ use rand::seq::SliceRandom as _;
 use test_support::suites::AnyStore;
 
 use crate::database::{Database, HOUR, Store, billing};
-use crate::harness::{Harness, Recorder, eventually, message, stop};
+use crate::harness::{Harness, Recorder, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -32,7 +32,7 @@ fn event(aggregate: &str, number: u64) -> Message {
 }
 
 fn both_storages(retry: RetryPolicy) -> [Subscription; 2] {
-    let orders = Subscription::new("billing", "orders").unwrap().with_prefetch(20).unwrap().with_retry(retry);
+    let orders = billing_orders().with_prefetch(20).unwrap().with_retry(retry);
     [orders.clone(), orders.failures_in_database()]
 }
 

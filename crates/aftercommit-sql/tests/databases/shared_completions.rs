@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use aftercommit_conformance::driver::faults::{Fault, FaultyStore, Script, Seam, Side};
-use aftercommit_core::{Failure, Message, Subscription};
+use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_inbox::{Consumer, Handled, LeaseHandler, LeaseRouter, Outcome, Running};
@@ -13,7 +13,7 @@ use test_support::suites::AnyStore;
 use tokio::sync::Semaphore;
 
 use crate::database::{Database, HOUR, Store, granted, key};
-use crate::harness::{Harness, eventually, message, stop};
+use crate::harness::{Harness, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -59,7 +59,7 @@ impl Calls {
         script: &Script,
         handler: impl LeaseHandler<Faulty>,
     ) -> (Harness<'a, S>, Running) {
-        let harness = Harness::new(database, Subscription::new("billing", "orders").unwrap()).await;
+        let harness = Harness::new(database, billing_orders()).await;
         let store = FaultyStore::new(harness.any_store().await, script.clone());
         let running = harness.start(Consumer::leased(store, handler).lanes(MESSAGES)).await;
         harness.send((0..MESSAGES).map(|key| message(&key.to_string(), 1))).await;

@@ -18,7 +18,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use test_support::lease::on_lease;
 
 use crate::database::{Database, HOUR, SqlStore, Store, billing};
-use crate::harness::{Harness, Mode, eventually, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -43,27 +43,11 @@ on_each_database!(
 );
 
 pub(crate) fn orders(retry: RetryPolicy) -> Subscription {
-    Subscription::new("billing", "orders")
-        .unwrap()
-        .with_prefetch(20)
-        .unwrap()
-        .failures_in_database()
-        .with_retry(retry)
+    billing_orders().with_prefetch(20).unwrap().failures_in_database().with_retry(retry)
 }
 
 pub(crate) fn hourly() -> RetryPolicy {
     RetryPolicy::new([HOUR; 2]).unwrap()
-}
-
-pub(crate) async fn enqueue<S: Store>(
-    harness: &Harness<'_, S>,
-    messages: impl IntoIterator<Item = Message>,
-) -> Scope {
-    let scope = Scope::of(&harness.subscription);
-    let record = |message: Message| Record::new(&scope, Arc::new(message.clone()), message.resolved_id());
-    let records = Vec::from_iter(messages.into_iter().map(record));
-    harness.database.store.failure_store().enqueue(&scope, &records).await.unwrap();
-    scope
 }
 
 pub(crate) fn request(owner: &str) -> LeaseRequest {
@@ -79,11 +63,11 @@ async fn blocked_key_waits_across_a_restart_while_other_keys_run<S: Store>(datab
         let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
         harness.recorder.fail("a-1", 9, Failure::transient);
         harness.send((0..40).map(|n| message("a", n)).chain([message("b", 0)])).await;
-        let first = harness.start(harness.consumer(mode).await).await;
+        let first = harness.run(mode).await;
         harness.expect(2, &[(Retrying, 1), (Waiting, 38)]).await;
         stop(first).await;
 
-        let second = harness.start(harness.consumer(mode).await).await;
+        let second = harness.run(mode).await;
         // Redeliveries of handled and stored messages add no row.
         harness.send((0..45).map(|n| message("a", n)).chain([message("b", 1)])).await;
         harness.expect(3, &[(Retrying, 1), (Waiting, 43)]).await;
@@ -111,10 +95,10 @@ async fn instances_keep_key_order_under_random_failures<S: Store>(database: &Dat
             harness.recorder.fail(&body, random.random_range(1..4), Failure::transient);
         }
         harness.send((0..20).flat_map(|n| KEYS.map(|key| message(key, n)))).await;
-        let first = harness.start(harness.consumer(mode).await).await;
+        let first = harness.run(mode).await;
         eventually(async || first.counts().get(Outcome::Retried) > 0, true).await;
         stop(first).await;
-        let second = harness.start(harness.consumer(mode).await).await;
+        let second = harness.run(mode).await;
         harness.expect(100, &[]).await;
         for key in KEYS {
             assert_eq!(harness.recorder.order_of(key), Vec::from_iter(0..20), "{mode:?}, key {key}");
@@ -128,7 +112,7 @@ async fn later_messages_overtake_a_retry_unless_keys_block<S: Store>(database: &
     let harness = Harness::new(database, orders(hourly())).await;
     harness.recorder.fail("a-0", 1, Failure::transient);
     harness.send([message("a", 0), message("a", 1)]).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(1, &[(Retrying, 1)]).await;
     // A second copy succeeds, so the row is only a duplicate.
     harness.send([message("a", 0)]).await;
@@ -147,10 +131,11 @@ async fn dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(databas
             Harness::new(database, orders(if blocks { retry.blocking_dead_letters() } else { retry })).await;
         harness.recorder.fail("a-1", 99, Failure::transient);
         harness.send([message("a", 0), dead_letter, message("a", 2)]).await;
-        let running = harness.start(harness.consumer(Mode::Batch).await).await;
+        let running = harness.run(Mode::Batch).await;
         if blocks {
             harness.expect(1, &[(Dead, 1), (Waiting, 1)]).await;
-            let (store, scope) = (database.store.failure_store(), Scope::of(&harness.subscription));
+            let store = database.store.failure_store();
+            let scope = Scope::of(&harness.subscription);
             eventually(
                 async || store.pending(&scope).await.unwrap().next_due > Some(Duration::from_secs(60)),
                 true,
@@ -181,10 +166,7 @@ async fn equal_messages_without_an_id_keep_their_own_rows<S: Store>(database: &D
 async fn key_blocked_by_another_instance_is_not_cached_as_unblocked<S: Store>(database: &Database<S>) {
     let first = Harness::new(database, orders(hourly().blocking_keys())).await;
     let second = Harness::new(database, orders(hourly().blocking_keys())).await;
-    let running = first
-        .start(first.consumer(Mode::Single).await)
-        .await
-        .join(second.start(second.consumer(Mode::Single).await).await);
+    let running = first.run(Mode::Single).await.join(second.run(Mode::Single).await);
     first.send([message("a", 0)]).await;
     first.expect(1, &[]).await;
     // The key's partition moves to the second instance and back.
@@ -203,10 +185,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
     let other =
         Harness::new(database, Subscription::new("shipping", "orders").unwrap().failures_in_database()).await;
     let harness = Harness::new(database, orders(hourly())).await;
-    let running = harness
-        .start(harness.consumer(Mode::Single).await)
-        .await
-        .join(other.start(other.consumer(Mode::Single).await).await);
+    let running = harness.run(Mode::Single).await.join(other.run(Mode::Single).await);
     other.recorder.fail(ODD, 1, Failure::poison);
     other.send([odd.clone()]).await;
     other.expect(0, &[]).await;
@@ -249,9 +228,9 @@ async fn failure_without_an_attempt_records_its_error<S: Store>(database: &Datab
 
 async fn corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
-    enqueue(&harness, [message("a", 0), message("a", 1)]).await;
+    harness.enqueue([message("a", 0), message("a", 1)]).await;
     database.store.edit(Edit::CorruptEnvelope("a-0")).await;
-    let running = harness.start(harness.consumer(Mode::Lease).await).await;
+    let running = harness.run(Mode::Lease).await;
     harness.expect(1, &[(Dead, 1)]).await;
     assert_eq!(harness.recorder.succeeded(), ["a-1"]);
     stop(running).await;
@@ -259,7 +238,7 @@ async fn corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
 
 async fn one_lane_handles_rows_in_their_order_across_keys<S: Store>(database: &Database<S>) {
     let (harness, mut random) = (Harness::new(database, orders(hourly())).await, StdRng::seed_from_u64(1));
-    enqueue(&harness, (0..70).map(|n| message("a", n).with_key(vec![random.random_range(0..3)]))).await;
+    harness.enqueue((0..70).map(|n| message("a", n).with_key(vec![random.random_range(0..3)]))).await;
     let running = harness.start(harness.consumer(Mode::Single).await.lanes(1)).await;
     harness.expect(70, &[]).await;
     assert_eq!(harness.recorder.order_of("a"), Vec::from_iter(0..70));
@@ -269,7 +248,7 @@ async fn one_lane_handles_rows_in_their_order_across_keys<S: Store>(database: &D
 async fn keys_with_a_backlog_take_turns<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys()).with_prefetch(4).unwrap()).await;
     for key in ["a", "b", "c", "d", "e", "f"] {
-        enqueue(&harness, (0..12).map(|n| message(key, n))).await;
+        harness.enqueue((0..12).map(|n| message(key, n))).await;
     }
     let running = harness.start(harness.consumer(Mode::Lease).await.lanes(2)).await;
     harness.expect(72, &[]).await;
@@ -281,7 +260,7 @@ async fn keys_with_a_backlog_take_turns<S: Store>(database: &Database<S>) {
 
 async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
-    enqueue(&harness, ["a", "b", "c", "d"].map(|key| message(key, 0))).await;
+    harness.enqueue(["a", "b", "c", "d"].map(|key| message(key, 0))).await;
     let all_lanes = Arc::new(tokio::sync::Barrier::new(4));
     let start = async || {
         let all_lanes = Arc::clone(&all_lanes);
@@ -301,8 +280,9 @@ async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Databa
 
 async fn leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
-    let scope = enqueue(&harness, [message("a", 0), message("a", 1)]).await;
-    let (store, key) = (database.store.failure_store(), scope.key_id(b"a"));
+    let scope = harness.enqueue([message("a", 0), message("a", 1)]).await;
+    let store = database.store.failure_store();
+    let key = scope.key_id(b"a");
     let lease = async |request: &LeaseRequest| store.lease(&scope, request).await.unwrap();
     let (mut first, second) = (request("first"), request("second"));
     first.limits.bytes = 1;
@@ -325,7 +305,7 @@ async fn leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(databas
 
 async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
-    let scope = enqueue(&harness, [message("a", 0)]).await;
+    let scope = harness.enqueue([message("a", 0)]).await;
     let row = [database.store.failure_store().lease(&scope, &request("owner")).await.unwrap().rows[0].id];
     let id = MessageId::new("a-0").unwrap();
     let begin = async || {
@@ -361,7 +341,7 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
 }
 
 async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(database: &Database<S>) {
-    let at_broker = Subscription::new("billing", "orders").unwrap();
+    let at_broker = billing_orders();
     let harness = Harness::new(database, at_broker.clone()).await;
     let refusal = async |subscription| {
         let consumer = harness.consumer(Mode::Single).await;
@@ -379,7 +359,7 @@ async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(dat
 async fn row_that_is_dead_lettered_during_its_handler_is_not_committed() {
     let database = Database::postgres().await;
     let harness = Harness::new(&database, orders(hourly().blocking_keys())).await;
-    enqueue(&harness, [message("a", 0), message("a", 1)]).await;
+    harness.enqueue([message("a", 0), message("a", 1)]).await;
     let (other, recorder) = (database.store.clone(), harness.recorder.clone());
     let handler = handler_fn(move |db: &mut sqlx::PgConnection, message: &Message| {
         let (other, recorder) = (other.clone(), recorder.clone());
@@ -390,7 +370,7 @@ async fn row_that_is_dead_lettered_during_its_handler_is_not_committed() {
             recorder.call(message)
         })
     });
-    let running = harness.start(Consumer::new(harness.store().await, handler)).await;
+    let running = harness.start(Consumer::new(database.other_store().await, handler)).await;
     harness.expect(1, &[(Dead, 1)]).await;
     assert_eq!(database.sandbox.claims().await.unwrap()[0].1, "a-1");
     stop(running).await;
@@ -403,7 +383,7 @@ async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
         (SELECT sum(seq_scan)::bigint FROM pg_stat_xact_user_tables WHERE relname = 'inbox_failures')";
     let database = Database::postgres().await;
     let harness = Harness::new(&database, orders(hourly())).await;
-    let scope = enqueue(&harness, (0..10).map(|n| message("a", n))).await;
+    let scope = harness.enqueue((0..10).map(|n| message("a", n))).await;
     database.store.execute("ANALYZE {s}.inbox_failures").await;
     let leased = database.store.failure_store().lease(&scope, &request("owner")).await.unwrap();
     let mut session = database.store.open().await.unwrap();
@@ -426,8 +406,9 @@ async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
 async fn key_that_becomes_due_before_a_backlog_is_leased<S: SqlStore>(database: &Database<S>) {
     for is_serial in [false, true] {
         let harness = Harness::new(database, orders(hourly())).await;
-        let scope = enqueue(&harness, (0..99).map(|n| message(&format!("k{n}"), 0))).await;
-        let (table, mut request) = (database.store.failure_store(), request("first"));
+        let scope = harness.enqueue((0..99).map(|n| message(&format!("k{n}"), 0))).await;
+        let table = database.store.failure_store();
+        let mut request = request("first");
         request.limits.is_serial = is_serial;
         let late = table.lease(&scope, &request).await.unwrap().keys[0].id;
         let due = format!(
@@ -449,7 +430,7 @@ async fn lease_is_filled_when_keys_have_fewer_rows_than_those_before<S: SqlStore
     let table = database.store.failure_store();
     for (keys, rows) in [(1, 10), (10, 1)] {
         let of_key = |key| (0..rows).map(move |n| message(&format!("k{keys}.{key}"), n));
-        let scope = enqueue(&harness, (0..keys).flat_map(of_key)).await;
+        let scope = harness.enqueue((0..keys).flat_map(of_key)).await;
         let leased = table.lease(&scope, &request("first")).await.unwrap();
         assert_eq!((leased.keys.len(), leased.rows.len()), (keys, 10));
     }

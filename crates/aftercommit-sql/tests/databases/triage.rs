@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, Store, billing};
-use crate::harness::{Harness, Mode, eventually, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, eventually, message, stop};
 
 on_each_database!(
     with_model [
@@ -43,9 +43,7 @@ on_each_database!(
 );
 
 fn orders() -> Subscription {
-    Subscription::new("billing", "orders")
-        .unwrap()
-        .with_retry(RetryPolicy::new([HOUR]).unwrap().blocking_keys())
+    billing_orders().with_retry(RetryPolicy::new([HOUR]).unwrap().blocking_keys())
 }
 
 fn failures<S: Store>(database: &Database<S>) -> StoredFailures {
@@ -187,7 +185,7 @@ async fn simultaneous_replays_have_one_effect_and_keep_the_order<S: Store>(datab
     for retry in [RetryPolicy::default(), RetryPolicy::default().blocking_dead_letters()] {
         let harness = Harness::new(database, orders().failures_in_database().with_retry(retry)).await;
         fill(database, (0..40).flat_map(|n| KEYS.map(|key| message(key, n)))).await;
-        let running = harness.start(harness.consumer(Mode::Single).await).await;
+        let running = harness.run(Mode::Single).await;
         // The rates give them batches of different sizes.
         let replay = async |rate| {
             run(database, &Query::default(), Bulk::replay().rate(NonZeroU32::new(rate).unwrap())).await
@@ -205,9 +203,10 @@ async fn bulk_run_skips_messages_dead_lettered_after_its_start<S: Store>(databas
     let harness = Harness::new(database, orders().failures_in_database()).await;
     harness.recorder.fail("a-0", 2, Failure::poison);
     harness.send([message("a", 0)]).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(0, &[(Dead, 1)]).await;
-    let (admin, all) = (database.store.failure_admin(), Query::default());
+    let admin = database.store.failure_admin();
+    let all = Query::default();
     let slow_run = admin.matches(&all).await.unwrap().span.unwrap();
     assert_eq!(run(database, &all, Bulk::replay()).await.replayed, 1);
     harness.expect(0, &[(Dead, 1)]).await;
@@ -285,7 +284,7 @@ async fn discard_unblocks_the_key_and_removes_leases_and_attempts<S: Store>(data
     .await;
     harness.recorder.fail("a-0", 1, Failure::poison);
     harness.send((0..3).map(|n| message("a", n))).await;
-    let running = harness.start(harness.consumer(Mode::Lease).await).await;
+    let running = harness.run(Mode::Lease).await;
     harness.expect(0, &[(Dead, 1), (Waiting, 2)]).await;
     assert_eq!(database.entries(|_| {}).await[0].leases, Some(1));
     assert_eq!(run(database, &with_id("a-0"), Bulk::discard()).await.discarded, 1);
@@ -298,7 +297,7 @@ async fn retry_can_run_now_and_a_waiting_message_can_be_discarded<S: Store>(data
     let harness = Harness::new(database, orders().failures_in_database()).await;
     harness.recorder.fail("a-0", 1, Failure::transient);
     harness.send((0..3).map(|n| message("a", n))).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(0, &[(Retrying, 1), (Waiting, 2)]).await;
     assert_eq!(run(database, &Query::default(), Bulk::discard()).await.discarded, 0);
     assert_eq!(run(database, &with_id("a-1").state(Waiting), Bulk::discard()).await.discarded, 1);
@@ -317,7 +316,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
     harness.broker.declare(&orders()).await.unwrap();
     harness.recorder.fail("a-2", 1, Failure::poison);
     harness.send([message("a", 2)]).await;
-    let running = harness.start(harness.consumer(Mode::Single).await).await;
+    let running = harness.run(Mode::Single).await;
     harness.expect(0, &[(Dead, 1)]).await;
     let binary = Message::new(vec![0, 255]).with_key(vec![254]);
     let dead_letters = [message("a", 0), message("a", 1), binary.clone(), binary].map(|mut message| {
@@ -366,13 +365,13 @@ async fn inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard<S: Stor
         let harness = Harness::new(database, orders()).await;
         harness.recorder.fail("a-0", 1, Failure::poison);
         harness.send([message("a", 0)]).await;
-        let running = harness.start(harness.consumer(mode).await).await;
+        let running = harness.run(mode).await;
         let entry = async || {
             database.entries(|_| {}).await.pop().map(|entry| (entry.is_dead_lettered(), entry.last_error))
         };
         eventually(entry, Some((true, Some("planned".to_owned())))).await;
         stop(running).await;
-        let dead_letters = at_broker(&harness).inbox(harness.store().await);
+        let dead_letters = at_broker(&harness).inbox(database.other_store().await);
         dead_letters.run(&DeadLetterFilter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
         assert_eq!(entry().await, None, "{mode:?}");
     }

@@ -4,7 +4,8 @@ use aftercommit_conformance::driver::store::{Act, StoreSandbox};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session as _;
 
-use crate::sandbox::{postgres, sqlite};
+use crate::postgres::shared_sandbox;
+use crate::sandbox::sqlite;
 
 async fn roll_back_twice<S: InboxStore>(sandbox: impl StoreSandbox<S>) {
     let store = sandbox.store(3).await.unwrap();
@@ -22,8 +23,7 @@ async fn roll_back_twice<S: InboxStore>(sandbox: impl StoreSandbox<S>) {
 
 #[tokio::test]
 async fn postgres_begins_and_rolls_back_without_tables() {
-    roll_back_twice(postgres::Sandbox::new(&test_servers::services::postgres::url().unwrap()).await.unwrap())
-        .await;
+    roll_back_twice(shared_sandbox().await).await;
 }
 
 #[tokio::test]

@@ -4,13 +4,13 @@ use std::io::ErrorKind::ConnectionReset;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use aftercommit_core::{BoxError, Failure, FailureClass, Fault, Message, RetryPolicy, Subscription};
+use aftercommit_core::{BoxError, Failure, FailureClass, Fault, Message, RetryPolicy};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, OnceError, handler_fn};
 use futures_util::future::BoxFuture;
 
 use crate::database::{Database, HOUR, Store};
-use crate::harness::{Harness, stop};
+use crate::harness::{Harness, billing_orders, stop};
 
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
@@ -55,7 +55,7 @@ async fn expect_outage_only_if_disconnected<S: Store>(
     disconnect: fn(&mut S::Connection) -> BoxFuture<'_, sqlx::Error>,
 ) {
     let foreign = || Failure::from(std::io::Error::from(ConnectionReset));
-    let subscription = Subscription::new("billing", "orders").unwrap().failures_in_database();
+    let subscription = billing_orders().failures_in_database();
     // Without retries, a spent attempt is a dead letter.
     let harness = Harness::new(database, subscription.with_retry(RetryPolicy::new([]).unwrap())).await;
     let has_failed = [AtomicBool::new(false), AtomicBool::new(false)];
@@ -70,14 +70,14 @@ async fn expect_outage_only_if_disconnected<S: Store>(
             }
         })
     });
-    let running = harness.start(Consumer::new(harness.store().await, handler)).await;
+    let running = harness.start(Consumer::new(database.other_store().await, handler)).await;
     harness.send([Message::new("").with_id("lost")]).await;
     harness.expect(1, &[]).await;
     harness.send([Message::new("").with_id("foreign")]).await;
     harness.expect(1, &[(State::Dead, 1)]).await;
     stop(running).await;
 
-    let inbox = Deduplicator::builder(harness.store().await, "hooks").start().await.unwrap();
+    let inbox = Deduplicator::builder(database.other_store().await, "hooks").start().await.unwrap();
     let lost = inbox.once::<()>("a", async |db| Err(Transparent(disconnect(db).await).into())).await;
     assert!(matches!(&lost, Err(OnceError::Store(error)) if error.fault() == Fault::Unavailable), "{lost:?}");
     assert!(matches!(inbox.once::<()>("a", async |_| Err(foreign())).await, Err(OnceError::Failed(_))));

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::driver::chain;
-use aftercommit_core::{
-    Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy, Subscription,
-};
+use aftercommit_core::{Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy};
 use aftercommit_inbox::driver::admin::{InboxFilter, State};
 use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::driver::{InboxAdmin as _, LeaseStore as _, Session as _};
@@ -21,7 +19,7 @@ use super::{
     LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_claimable_after_rollback, migrated, run, store_of,
 };
 use crate::database::{HOUR, billing};
-use crate::harness::{eventually, stop};
+use crate::harness::{billing_orders, eventually, stop};
 use crate::sandbox::mysql::Sandbox;
 
 on_both_servers!(
@@ -134,8 +132,7 @@ impl BatchHandler<MySqlInbox> for RunsBody {
 /// Consumes a backlog with one message for each statement. Returns the ids of the dead letters, which must be partly applied.
 async fn consume(sandbox: &Sandbox, consumer: Consumer<MySqlInbox>, statements: &[&str]) -> Vec<String> {
     let retry = RetryPolicy::new([Duration::from_millis(10); 2]).unwrap();
-    let subscription =
-        Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
+    let subscription = billing_orders().with_retry(retry).failures_in_database();
     let broker = crate::sandbox::broker();
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::driver::chain;
-use aftercommit_core::{Destination, Fault, Message, MessageId, Subscription};
+use aftercommit_core::{Destination, Fault, Message, MessageId};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::failures::{Record, Scope};
@@ -16,11 +16,12 @@ use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
 use super::{claimed, claimed_ahead, commit, expect_nothing_committed, migrated, run};
 use crate::database::billing;
+use crate::harness::billing_orders;
 use crate::sandbox::mysql::{Sandbox, store_with};
 
 pub(super) const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
 
-pub(super) async fn start(flavor: Flavor, extra_config: &str) -> (Node, Sandbox) {
+pub(crate) async fn start(flavor: Flavor, extra_config: &str) -> (Node, Sandbox) {
     let node = Node::start(NodeOptions { flavor, extra_config }).unwrap();
     let sandbox = Sandbox::new(&node.url()).await.unwrap();
     (node, sandbox)
@@ -149,7 +150,7 @@ async fn message_above_the_packet_limit_is_refused_by_name() {
         outbox.append(&mut tx, &event(1 << 19)).await.unwrap();
         tx.commit().await.unwrap();
 
-        let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+        let scope = Scope::of(&billing_orders());
         let record = Record::new(&scope, Arc::new(message(3 << 19)), None);
         let full = store.failure_store().enqueue(&scope, &[record]).await.unwrap_err();
         for (error, fault) in [(refused, Fault::Refused), (full, Fault::Full)] {

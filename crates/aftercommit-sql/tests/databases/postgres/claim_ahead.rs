@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_conformance::driver::store::StoreSandbox as _;
-use aftercommit_core::{Failure, RetryPolicy, Subscription};
+use aftercommit_core::{Failure, RetryPolicy};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_sql::PgInbox;
@@ -11,7 +11,7 @@ use aftercommit_sql::driver::PgSession;
 
 use super::{billing, id, shared_sandbox, store};
 use crate::database::{Database, SqlStore as _};
-use crate::harness::{Harness, Mode, message, stop};
+use crate::harness::{Harness, Mode, billing_orders, message, stop};
 
 /// Commits the claim of `current`, and returns whether `next` was claimed with it.
 async fn commit(session: &mut PgSession, current: &str, next: &str) -> bool {
@@ -63,7 +63,7 @@ async fn backlog_claimed_ahead_keeps_key_order_with_retries_and_duplicates() {
     let database = Database::postgres().await;
     database.store.execute("ALTER TABLE {s}.inbox_messages ADD query text DEFAULT current_query()").await;
     let retry = RetryPolicy::new([Duration::from_millis(20); 3]).unwrap().blocking_keys();
-    let subscription = Subscription::new("billing", "orders").unwrap().with_retry(retry);
+    let subscription = billing_orders().with_retry(retry);
     for subscription in [subscription.clone(), subscription.failures_in_database()] {
         let harness = Harness::new(&database, subscription).await;
         let keys = ["a", "b", "c", "d", "e", "f"];

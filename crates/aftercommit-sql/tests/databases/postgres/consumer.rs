@@ -10,11 +10,11 @@ use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, handler_fn}
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
+use test_support::proxy::{Action, find, intercept};
 use test_support::until::until_true;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 
 use super::{shared_sandbox, within};
+use crate::harness::billing_orders;
 use crate::sandbox::postgres::Sandbox;
 
 const EFFECT: &str = "INSERT INTO effects VALUES ('applied')";
@@ -33,7 +33,7 @@ struct Service {
 type Configure = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
 
 fn subscription() -> Subscription {
-    Subscription::new("billing", "orders").unwrap().with_retry(RetryPolicy::new([]).unwrap())
+    billing_orders().with_retry(RetryPolicy::new([]).unwrap())
 }
 
 /// Every other id has characters that are special in SQL.
@@ -48,7 +48,7 @@ impl Service {
 
     async fn start_with(
         pool: PgPoolOptions,
-        server: fn(PgConnectOptions) -> PgConnectOptions,
+        server: impl FnOnce(PgConnectOptions) -> PgConnectOptions,
         configure: Configure,
     ) -> Self {
         let sandbox = shared_sandbox().await;
@@ -372,35 +372,24 @@ async fn maximum_connection_lifetime_applies_to_lanes() {
 }
 
 /// PostgreSQL on Windows refuses any interval but 0, with 22023. This proxy changes the value to one that gets the same code.
-fn like_windows(server: PgConnectOptions) -> PgConnectOptions {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.set_nonblocking(true).unwrap();
-    let (port, listener) = (listener.local_addr().unwrap().port(), TcpListener::from_std(listener).unwrap());
-    let upstream = (server.get_host().to_owned(), server.get_port());
-    tokio::spawn(async move {
-        loop {
-            let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
-            let (mut from_server, mut to_server) = TcpStream::connect(&upstream).await.unwrap().into_split();
-            tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
-            tokio::spawn(async move {
-                const SET: &[u8] = b"check_interval = 1000";
-                let mut buffer = vec![0; 65_536];
-                while let Ok(length @ 1..) = from_client.read(&mut buffer).await {
-                    if let Some(at) = buffer[..length].windows(SET.len()).position(|it| it == SET) {
-                        buffer[at..at + SET.len()].copy_from_slice(b"check_interval = -100");
-                    }
-                    to_server.write_all(&buffer[..length]).await?;
-                }
-                std::io::Result::Ok(())
-            });
+/// Returns its port.
+async fn like_windows(upstream: u16) -> u16 {
+    intercept(upstream, |request| {
+        const INVALID: &[u8] = b"check_interval = -100";
+        if let Some(at) = find(request, "check_interval = 1000") {
+            request[at..at + INVALID.len()].copy_from_slice(INVALID);
         }
-    });
-    server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable)
+        Action::Forward
+    })
+    .await
 }
 
 #[tokio::test]
 async fn optional_setting_that_the_server_rejects_is_omitted() {
-    let mut service = Service::start_with(PgPoolOptions::new(), like_windows, |consumer| consumer).await;
+    let shared: PgConnectOptions = test_servers::services::postgres::url().unwrap().parse().unwrap();
+    let port = like_windows(shared.get_port()).await;
+    let proxied = |server: PgConnectOptions| server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable);
+    let mut service = Service::start_with(PgPoolOptions::new(), proxied, |consumer| consumer).await;
     service.handle(&[RECORD_TIMEOUTS]).await;
     assert_eq!(service.stop().await, ["30s 10s 1min 0"]);
 }

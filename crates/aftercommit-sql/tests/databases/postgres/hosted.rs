@@ -6,7 +6,7 @@ use aftercommit_inbox::InboxStore as _;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{expect_new, shared_sandbox};
+use super::{expect_new, set_read_only, shared_sandbox};
 
 #[tokio::test]
 async fn provider_urls_connect_and_select_the_schema() {
@@ -60,12 +60,6 @@ async fn store_follows_the_primary_among_its_hosts() {
     for node in [&first, &second] {
         PgInbox::connect(&node.url()).await.unwrap().migrate().await.unwrap();
     }
-    let set_read_only = |node: &Node, value: &str| {
-        node.sql(&format!(
-            "BEGIN READ WRITE; ALTER DATABASE aftercommit SET default_transaction_read_only = {value}; COMMIT"
-        ))
-        .unwrap();
-    };
     let handled = |node: &Node| node.sql("SELECT message_id FROM inbox_messages").unwrap();
     let url = format!(
         "postgres://aftercommit@127.0.0.1:{},127.0.0.1:{}/aftercommit?pool_timeout=2",

@@ -9,7 +9,7 @@ use aftercommit_outbox::{Orders, OutboxStore as _};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
-use super::{shared_sandbox, store, within};
+use super::{settled_statistic, shared_sandbox, store, within};
 use crate::producer_store::publish_ids;
 use crate::sandbox::postgres::Sandbox;
 
@@ -28,17 +28,7 @@ async fn relay_one(outbox: &PgOutbox, number: u64) {
 async fn rows_read(sandbox: &Sandbox, outbox: &PgOutbox, updates: i64) -> i64 {
     // A backend reports its counters at the latest when it exits.
     outbox.pool().close().await;
-    let (mut observer, mut pacer) = (sandbox.server().connect().await.unwrap(), Pacer::start());
-    let counted = async {
-        loop {
-            let query = sqlx::query_as::<_, (i64, i64)>(READ).bind(sandbox.schema());
-            match query.fetch_one(&mut observer).await.unwrap() {
-                (updated, read) if updated >= updates => return read,
-                _ => pacer.pause().await,
-            }
-        }
-    };
-    within(Duration::from_secs(60), "the statistics", counted).await
+    settled_statistic(sandbox, READ, |updated| updated >= updates).await
 }
 
 #[tokio::test]

@@ -3,34 +3,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker as _, Fault, StoreError, Subscription};
+use aftercommit_core::{Broker as _, Fault, StoreError};
 use aftercommit_memory::MemoryBroker;
 use aftercommit_outbox::admin::{Batch, OutboxFilter};
 use aftercommit_outbox::driver::{ClaimRequest, Token, Unsent, Verdict};
 use aftercommit_outbox::{Orders, OutboxAdmin as _, OutboxStore as _, Relay};
 use aftercommit_sql::{PgInbox, PgOutbox};
 use futures_util::future::join_all;
-use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::Node;
 
 use super::standby::{CANCEL, while_repeating};
+use super::{lose_standby, private_sandbox};
 use crate::database::{HOUR, SqlStore as _};
-use crate::harness::eventually;
+use crate::harness::{billing_orders, eventually};
 use crate::sandbox::postgres::Sandbox;
 
 /// The client gives up after six seconds.
 async fn start() -> (Node, Sandbox, PgInbox) {
-    let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("client_min_messages = error").await;
     let second = Duration::from_secs(1);
     let options = sandbox.options().statement_timeout(second).unwrap().lock_timeout(second / 2).unwrap();
     let store = sandbox.store_at(sandbox.server(), 20, options).await.unwrap();
     store.migrate().await.unwrap();
     (node, sandbox, store)
-}
-
-fn lose_standby(node: &Node) {
-    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
-    node.restart(Shutdown::Fast).unwrap();
 }
 
 /// Leaves the events visible and unconfirmed, as a cancelled wait does.
@@ -93,7 +88,7 @@ async fn relay_pauses_with_the_reason_and_resumes() {
     lose_standby(&node);
     insert(&store, 5).await;
     let broker = MemoryBroker::new();
-    broker.declare(&Subscription::new("billing", "orders").unwrap()).await.unwrap();
+    broker.declare(&billing_orders()).await.unwrap();
     let (soon, second) = (Duration::from_millis(20), Duration::from_secs(1));
     let relay = Relay::new(store.outbox())
         .poll_every(soon)

@@ -7,18 +7,17 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::Fault;
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
-use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
+use test_servers::services::postgres::Shutdown;
 use test_support::until::until_eq;
 
-use super::{billing, expect_new, handle, id, shared_sandbox, store, store_at, within};
-use crate::sandbox::postgres::{Sandbox, claimed};
+use super::{billing, expect_new, handle, id, private_sandbox, shared_sandbox, store, store_at, within};
+use crate::sandbox::postgres::claimed;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_restart_ends_sessions_and_keeps_commits() {
-    let node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("").await;
     let store = store(&sandbox, sandbox.options()).await;
     expect_new(&store, "before").await;
     for mode in [Shutdown::Fast, Shutdown::Immediate] {
@@ -41,8 +40,7 @@ async fn server_restart_ends_sessions_and_keeps_commits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_survive_a_server_crash() {
-    let node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("").await;
     let store = store(&sandbox, sandbox.options()).await;
     for round in 0..3 {
         let mut session = store.open().await.unwrap();

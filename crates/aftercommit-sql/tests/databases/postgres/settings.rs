@@ -11,13 +11,12 @@ use futures_util::future::poll_immediate;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 use test_support::until::until_true;
 
-use super::{billing, expect_new, id, shared_sandbox, store, store_at};
-use crate::sandbox::postgres::{Sandbox, claimed};
+use super::{billing, expect_new, id, private_sandbox, shared_sandbox, store, store_at};
+use crate::sandbox::postgres::claimed;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_durable_server_settings_are_refused_by_name() {
-    let mut node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (mut node, sandbox) = private_sandbox("").await;
     store(&sandbox, sandbox.options()).await.check().await.unwrap();
     for (line, named) in [
         ("fsync = off", "fsync = off"),
@@ -53,8 +52,7 @@ async fn non_durable_server_settings_are_refused_by_name() {
 /// `local` becomes unsafe once there are synchronous standbys.
 #[tokio::test(flavor = "multi_thread")]
 async fn proof_detects_a_handler_that_lowers_durability() {
-    let mut node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (mut node, sandbox) = private_sandbox("").await;
     store(&sandbox, sandbox.options()).await;
     for (standbys, proved) in [("", true), ("elsewhere", false)] {
         // No COMMIT is sent here: it would wait indefinitely for the missing standby.
@@ -85,8 +83,7 @@ async fn reload_synchronous_commit(node: &Node, value: &str) {
 /// The setting is safe again when the store looks for the cause of the failed proof.
 #[tokio::test(flavor = "multi_thread")]
 async fn briefly_unsafe_server_setting_is_not_attributed_to_the_handler() {
-    let node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("").await;
     let store = store(&sandbox, sandbox.options()).await;
     let (consumer, id) = (billing(), id("1"));
     let (ids, mut faults) = ([&id], Vec::new());
@@ -144,8 +141,7 @@ async fn read_only_transactions_are_reported_at_startup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn standby_is_reported_at_startup() {
-    let node = Node::start(NodeOptions::default()).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("").await;
     store(&sandbox, sandbox.options()).await;
     let data = node.sql("SHOW data_directory").unwrap();
     node.stop(Shutdown::Fast).unwrap();

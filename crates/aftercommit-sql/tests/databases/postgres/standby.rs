@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::driver::poll::Pacer;
-use aftercommit_core::{FailureClass, Fault, Message, StoreError, Subscription};
+use aftercommit_core::{FailureClass, Fault, Message, StoreError};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::failures::{Attempt, FailureSession as _, Record, Scope, Transition};
 use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_inbox::driver::{Failures, LeaseStore as _, Session as _};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
-use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 use time::OffsetDateTime;
 
-use super::{billing, id, store_at, within};
+use super::{billing, id, lose_standby, private_sandbox, store_at, within};
 use crate::database::{HOUR, key};
-use crate::sandbox::postgres::Sandbox;
+use crate::harness::billing_orders;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -93,12 +92,10 @@ async fn unreplicated_record_does_not_permit_an_acknowledgement() {
         Commit, CommitWithClaim, Duplicate, FullProof, Lease, Lookup, Start, UnpreparedDuplicate,
     };
 
-    let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
-    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let (node, sandbox) = private_sandbox("client_min_messages = error").await;
     let direct = store_at(&sandbox, sandbox.server(), sandbox.options()).await;
     let pooled = store_at(&sandbox, sandbox.server().extra_float_digits(None), sandbox.options()).await;
-    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
-    node.restart(Shutdown::Fast).unwrap();
+    lose_standby(&node);
     let mut conn = sandbox.observe().await.unwrap();
 
     for (round, (store, size)) in
@@ -119,7 +116,7 @@ async fn unreplicated_record_does_not_permit_an_acknowledgement() {
         }
     }
 
-    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    let scope = Scope::of(&billing_orders());
     let record = |name| Record::new(&scope, Arc::new(Message::new("").with_key("key")), Some(id(name)));
     let failures = Failures::new(1, OffsetDateTime::UNIX_EPOCH, OffsetDateTime::UNIX_EPOCH);
     let retry = Transition::failed(Attempt::new(FailureClass::Transient, "failed", failures), Some(HOUR));

@@ -5,10 +5,11 @@ use std::process::Command;
 use aftercommit_core::{Broker as _, Destination, Message, PublishError, Severity};
 use aftercommit_sql::pgqueue::migration_sql;
 use sqlx::{Connection as _, PgConnection};
-use test_servers::services::postgres::{Node, NodeOptions, Shutdown, psql};
+use test_servers::services::postgres::{Node, NodeOptions, psql};
 use test_support::broker::{send, take};
 
 use super::super::grants::grantees;
+use super::super::lose_standby;
 use super::super::standby::{CANCEL, while_repeating};
 use super::{connect, consume, orders, publish};
 
@@ -48,8 +49,7 @@ async fn publish_is_not_confirmed_before_the_synchronous_standby_has_it() {
     let queue = connect(&node.url()).await;
     queue.declare(&orders()).await.unwrap();
     let publisher = queue.publisher().await.unwrap();
-    node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
-    node.restart(Shutdown::Fast).unwrap();
+    lose_standby(&node);
     let mut conn = PgConnection::connect(&node.url()).await.unwrap();
     let sent =
         while_repeating(&mut conn, CANCEL, send(&*publisher, Destination::new("orders"), Message::new("0")))

@@ -7,6 +7,7 @@ use aftercommit_sql::driver::postgres_server;
 use sqlx::postgres::{PgPoolOptions, PgSslMode};
 use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
 
+use super::super::set_read_only;
 use super::{GERMAN, enabled, expect_in_handlers, settings_at, store_settings};
 
 const CONFIG: &str = "timezone = 'Europe/Berlin'\ndatestyle = 'German, DMY'";
@@ -120,16 +121,12 @@ async fn settings_apply_behind_pgbouncer_without_leaking_to_other_clients() {
 async fn settings_follow_the_primary_among_several_hosts() {
     let (first, second) =
         (Node::start(NodeOptions { extra_config: "timezone = 'Asia/Tokyo'" }).unwrap(), german());
-    let set_read_only = |value: &str| {
-        let alter = format!("ALTER DATABASE aftercommit SET default_transaction_read_only = {value}");
-        first.sql(&format!("BEGIN READ WRITE; {alter}; COMMIT")).unwrap();
-    };
-    set_read_only("on");
+    set_read_only(&first, "on");
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", first.port(), second.port());
     let url = format!("postgres://aftercommit@{hosts}/aftercommit?pool_timeout=2");
     let store = PgInbox::connect_with(&url, enabled()).await.unwrap();
     assert_eq!(store_settings(&store).await, GERMAN);
     second.stop(Shutdown::Immediate).unwrap();
-    set_read_only("off");
+    set_read_only(&first, "off");
     assert_eq!(store_settings(&store).await, "Asia/Tokyo; ISO, MDY");
 }
