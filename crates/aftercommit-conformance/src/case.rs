@@ -52,3 +52,20 @@ macro_rules! cases {
     };
 }
 pub(crate) use cases;
+
+/// Declares a suite's `Broken` enum together with the list of its variants.
+macro_rules! defects {
+    ($($(#[$doc:meta])* $name:ident,)+) => {
+        /// The defect to introduce.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Broken {
+            $($(#[$doc])* $name,)+
+        }
+
+        impl Broken {
+            /// Every defect.
+            pub const ALL: &'static [Self] = &[$(Self::$name),+];
+        }
+    };
+}
+pub(crate) use defects;

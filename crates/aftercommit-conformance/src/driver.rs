@@ -14,7 +14,7 @@ pub mod faults {
 #[cfg(all(feature = "suites", not(test)))]
 pub mod inbox {
     pub use crate::inbox::{
-        Effect, InboxFixture, InboxSandbox, lease_and_retention_trials, main, stored_failure_trials, trials,
+        Effect, InboxFixture, InboxSandbox, lease_and_retention_trials, stored_failure_trials, trials,
     };
 }
 
@@ -22,7 +22,7 @@ pub mod inbox {
 #[cfg(all(feature = "suites", not(test)))]
 pub mod outbox {
     pub use crate::outbox::{
-        Broken, BrokenFixture, BrokenOutbox, OutboxFixture, OutboxSandbox, Row, Writer, main, trials,
+        Broken, BrokenFixture, BrokenOutbox, OutboxFixture, OutboxSandbox, Row, Writer, trials,
     };
 }
 
@@ -44,7 +44,7 @@ pub mod proxy {
 /// The tests that the relay must pass on every combination of broker and database.
 #[cfg(all(feature = "suites", not(test)))]
 pub mod relay {
-    pub use crate::relay::{main, trials};
+    pub use crate::relay::trials;
 }
 
 /// The tests that an `InboxStore` implementation must pass.
@@ -52,6 +52,6 @@ pub mod relay {
 pub mod store {
     pub use crate::store::{
         Ability, Act, Attempts, Broken, BrokenFixture, BrokenSession, BrokenStore, Defect, Lost,
-        StoreFixture, StoreSandbox, main, sequence_trials, trials,
+        StoreFixture, StoreSandbox, sequence_trials, trials,
     };
 }

@@ -2,12 +2,6 @@
 //!
 //! Provide a [`BrokerFixture`] for the broker and an [`InboxFixture`] for the database. The tests start a real consumer, publish
 //! to it, inject failures and count the handler's [`Effect`]s over a separate connection.
-//!
-//! ```ignore
-//! fn main() -> std::process::ExitCode {
-//!     aftercommit_conformance::driver::inbox::main(&broker, &inbox_fixture, runtime)
-//! }
-//! ```
 
 pub(crate) mod case;
 mod consumer;
@@ -23,17 +17,15 @@ pub(crate) use context::{id, tick};
 pub use fixture::{Effect, InboxFixture, InboxSandbox};
 pub(crate) use recorder::TestRecorder;
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_core::FailureStorage;
 use aftercommit_inbox::driver::{InboxAdmin, LeaseStore};
-use tokio::runtime::Runtime;
 
 use self::case::Case;
 use self::context::TestContext;
 use crate::broker::{Ability, BrokerFixture};
-use crate::trial::{self, Absent, Trial};
+use crate::trial::{Absent, Trial};
 
 /// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<B: InboxFixture>(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<B>) -> Vec<Trial> {
@@ -96,13 +88,4 @@ fn bind_all<B: InboxFixture>(
         }
     };
     cases.into_iter().map(bind).collect()
-}
-
-/// Runs the suite as a test binary, each test on its own runtime. The runtime must use the same clock as the database.
-pub fn main<B: InboxFixture>(
-    broker: &Arc<dyn BrokerFixture>,
-    inbox_fixture: &Arc<B>,
-    runtime: fn() -> std::io::Result<Runtime>,
-) -> ExitCode {
-    trial::main(trials(broker, inbox_fixture), runtime)
 }

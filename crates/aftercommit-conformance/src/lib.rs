@@ -33,6 +33,7 @@ pub mod broker;
 mod case;
 pub mod driver;
 mod faults;
+mod forward;
 #[cfg(all(feature = "suites", not(test)))]
 mod inbox;
 #[cfg(all(feature = "suites", not(test)))]

@@ -1,6 +1,6 @@
 //! The tests that an [`OutboxStore`] implementation must pass.
 //!
-//! Implement [`OutboxFixture`] and [`OutboxSandbox`], then call [`main`]. Each test checks one requirement of
+//! Implement [`OutboxFixture`] and [`OutboxSandbox`], then run [`trials()`]. Each test checks one requirement of
 //! [`OutboxStore`].
 
 mod broken;
@@ -11,14 +11,12 @@ mod trials;
 pub use broken::{Broken, BrokenFixture, BrokenOutbox};
 pub use sandbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_outbox::OutboxStore;
-use tokio::runtime::Runtime;
 
-use crate::trial::{self, Trial};
+use crate::trial::Trial;
 
 /// The timeout for one whole test.
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -38,12 +36,4 @@ pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial>
         })
     };
     trials::all().map(bind).collect()
-}
-
-/// Runs the suite as a test binary, each test on its own runtime.
-pub fn main<S: OutboxStore>(
-    fixture: &Arc<dyn OutboxFixture<S>>,
-    runtime: fn() -> std::io::Result<Runtime>,
-) -> ExitCode {
-    trial::main(trials(fixture), runtime)
 }

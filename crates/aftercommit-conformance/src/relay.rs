@@ -6,17 +6,15 @@
 mod context;
 mod trials;
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_outbox::OutboxStore;
-use tokio::runtime::Runtime;
 
 use self::context::TestContext;
 use crate::broker::BrokerFixture;
 use crate::inbox::case::Case;
 use crate::outbox::OutboxFixture;
-use crate::trial::{self, Trial};
+use crate::trial::Trial;
 
 /// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<S: OutboxStore>(
@@ -39,13 +37,4 @@ pub fn trials<S: OutboxStore>(
         })
     };
     trials::all().into_iter().map(bind).collect()
-}
-
-/// Runs the suite as a test binary, each test on its own runtime. The runtime must use real time, as the database does.
-pub fn main<S: OutboxStore>(
-    broker: &Arc<dyn BrokerFixture>,
-    outbox: &Arc<dyn OutboxFixture<S>>,
-    runtime: fn() -> std::io::Result<Runtime>,
-) -> ExitCode {
-    trial::main(trials(broker, outbox), runtime)
 }

@@ -1,6 +1,6 @@
 //! The tests that an [`InboxStore`] implementation must pass.
 //!
-//! Implement [`StoreFixture`] and [`StoreSandbox`], then call [`main`]. Each test checks one requirement of
+//! Implement [`StoreFixture`] and [`StoreSandbox`], then run [`trials()`]. Each test checks one requirement of
 //! [`InboxStore`] or [`Session`](aftercommit_inbox::driver::Session). A test that needs an [`Ability`] listed in
 //! [`StoreFixture::absent`] is reported as absent with the reason, never as passed.
 //!
@@ -18,13 +18,11 @@ pub use fixture::{Ability, StoreFixture};
 pub use sandbox::{Act, Attempts, Lost, StoreSandbox};
 pub use sequences::sequence_trials;
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_inbox::InboxStore;
-use tokio::runtime::Runtime;
 
-use crate::trial::{self, Trial};
+use crate::trial::Trial;
 
 /// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
@@ -38,12 +36,4 @@ pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
         })
     };
     trials::all().map(bind).collect()
-}
-
-/// Runs the suite as a test binary, each test on its own runtime.
-pub fn main<S: InboxStore>(
-    fixture: &Arc<dyn StoreFixture<S>>,
-    runtime: fn() -> std::io::Result<Runtime>,
-) -> ExitCode {
-    trial::main(trials(fixture), runtime)
 }

@@ -14,16 +14,15 @@ use aftercommit_outbox::driver::{
     Backlog, ClaimRequest, Claimed, Destinations, Token, Unsent, Verdict, WakeHandle,
 };
 use aftercommit_outbox::{Cancellation, Event, Order, Orders, OutboxStore};
-use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use time::OffsetDateTime;
 
 use super::sandbox::OutboxSandbox;
+use crate::case::defects;
+use crate::forward::forward;
 pub use sandbox::BrokenFixture;
 
-/// The defect to introduce.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Broken {
+defects! {
     /// A claim returns at most 1,000 events, whatever the requested limit.
     ClaimsFew,
     /// Errors from `append` are reported as success.
@@ -89,41 +88,6 @@ pub enum Broken {
 }
 
 impl Broken {
-    /// Every defect.
-    pub const ALL: &'static [Self] = &[
-        Self::ClaimsFew,
-        Self::SwallowsRefusals,
-        Self::OutlivesRollbacks,
-        Self::LosesHeaders,
-        Self::ClaimsAnySize,
-        Self::ClaimsHeld,
-        Self::PassesOverLatecomers,
-        Self::HoldsForEver,
-        Self::HoldsTooShort,
-        Self::ClaimsOld,
-        Self::ClaimsRefused,
-        Self::ClaimsAnywhere,
-        Self::TurnsOrderRound,
-        Self::CountsNoClaims,
-        Self::ForgetsOrder,
-        Self::OrdersAll,
-        Self::FoldsCase,
-        Self::MixesDestinations,
-        Self::CompletesAnything,
-        Self::PutsBackAnything,
-        Self::RenewsAnything,
-        Self::RenewsNothing,
-        Self::CountsSilence,
-        Self::CountsNoRefusals,
-        Self::LosesPlaces,
-        Self::RetriesFailed,
-        Self::LosesTexts,
-        Self::PrunesYoung,
-        Self::PrunesUnpublished,
-        Self::PrunesWithoutEnd,
-        Self::SeesNoBacklog,
-    ];
-
     /// Distorts the lease duration.
     fn lease(self, lease: Duration) -> Duration {
         match self {
@@ -249,191 +213,148 @@ fn sandbox_error(error: BoxError) -> StoreError {
     StoreError::new(Fault::Unavailable, "the sandbox of a broken outbox failed").with_source(error)
 }
 
-#[async_trait]
-impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
-    type Connection = S::Connection;
+forward! {
+    [impl<S: OutboxStore> OutboxStore for BrokenOutbox<S>] {
+        type Connection = S::Connection;
 
-    fn product(&self) -> &'static str {
-        self.inner.product()
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.inner.check().await
-    }
-
-    async fn append(&self, db: &mut S::Connection, events: &[Event]) -> Result<(), StoreError> {
-        let result = self.inner.append(db, events).await;
-        match self.broken {
-            Broken::SwallowsRefusals => return Ok(()),
-            Broken::OutlivesRollbacks if result.is_ok() => self.shared().appended.extend_from_slice(events),
-            _ => {}
-        }
-        result
-    }
-
-    async fn claim(
-        &self,
-        token: &Token,
-        lease: Duration,
-        request: &ClaimRequest<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        match self.broken {
-            Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(sandbox_error)?,
-            Broken::ClaimsHeld => self.sandbox.pass(2 * lease).await.map_err(sandbox_error)?,
-            _ => {}
-        }
-        let _guard = match self.broken {
-            Broken::PassesOverLatecomers => Some(self.reading.lock().await),
-            _ => None,
-        };
-        let mut other = Orders::default();
-        let request = self.broken.distort_request(request, &mut other);
-        let mut events = self.inner.claim(token, self.broken.lease(lease), &request).await?;
-        self.shared().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
-        if self.broken == Broken::PassesOverLatecomers {
-            self.skip_late(&mut events).await.map_err(sandbox_error)?;
-        }
-        self.broken.distort_claim(&mut events);
-        Ok(events)
-    }
-
-    async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        match self.broken {
-            Broken::RenewsNothing => Ok(ids.len()),
-            Broken::RenewsAnything => {
-                let mut renewed = 0;
-                for id in ids {
-                    renewed += self.inner.renew(&self.holder(id, token), &[id], lease).await?;
+        async fn append(&self, db: &mut S::Connection, events: &[Event]) -> Result<(), StoreError> {
+            let result = self.inner.append(db, events).await;
+            match self.broken {
+                Broken::SwallowsRefusals => return Ok(()),
+                Broken::OutlivesRollbacks if result.is_ok() => {
+                    self.shared().appended.extend_from_slice(events);
                 }
-                Ok(renewed)
+                _ => {}
             }
-            _ => self.inner.renew(token, ids, lease).await,
+            result
         }
-    }
 
-    async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        if self.broken != Broken::CompletesAnything {
-            return self.inner.complete(token, ids).await;
-        }
-        let mut completed = 0;
-        for id in ids {
-            completed += self.inner.complete(&self.holder(id, token), &[id]).await?;
-        }
-        Ok(completed)
-    }
-
-    async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let events: Vec<_> = events.iter().map(|event| self.broken.distort_unsent(event)).collect();
-        if self.broken != Broken::PutsBackAnything {
-            return self.inner.put_back(token, &events).await;
-        }
-        let mut put_back = 0;
-        for event in events {
-            put_back += self.inner.put_back(&self.holder(&event.id, token), &[event]).await?;
-        }
-        Ok(put_back)
-    }
-
-    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        match self.broken {
-            Broken::PrunesYoung => self.sandbox.pass(2 * age).await.map_err(sandbox_error)?,
-            Broken::PrunesUnpublished => {
-                let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
-                let left = self.inner.claim(&token, age, &ClaimRequest::new(limit, &orders)).await?;
-                let ids: Vec<_> = left.iter().map(|event| event.id.as_str()).collect();
-                self.inner.complete(&token, &ids).await?;
+        async fn claim(
+            &self,
+            token: &Token,
+            lease: Duration,
+            request: &ClaimRequest<'_>,
+        ) -> Result<Vec<Claimed>, StoreError> {
+            match self.broken {
+                Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(sandbox_error)?,
+                Broken::ClaimsHeld => self.sandbox.pass(2 * lease).await.map_err(sandbox_error)?,
+                _ => {}
             }
-            _ => {}
+            let _guard = match self.broken {
+                Broken::PassesOverLatecomers => Some(self.reading.lock().await),
+                _ => None,
+            };
+            let mut other = Orders::default();
+            let request = self.broken.distort_request(request, &mut other);
+            let mut events = self.inner.claim(token, self.broken.lease(lease), &request).await?;
+            self.shared().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
+            if self.broken == Broken::PassesOverLatecomers {
+                self.skip_late(&mut events).await.map_err(sandbox_error)?;
+            }
+            self.broken.distort_claim(&mut events);
+            Ok(events)
         }
-        let limit = if self.broken == Broken::PrunesWithoutEnd { usize::MAX } else { limit };
-        self.inner.prune(age, limit).await
+
+        async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
+            match self.broken {
+                Broken::RenewsNothing => Ok(ids.len()),
+                Broken::RenewsAnything => {
+                    let mut renewed = 0;
+                    for id in ids {
+                        renewed += self.inner.renew(&self.holder(id, token), &[id], lease).await?;
+                    }
+                    Ok(renewed)
+                }
+                _ => self.inner.renew(token, ids, lease).await,
+            }
+        }
+
+        async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
+            if self.broken != Broken::CompletesAnything {
+                return self.inner.complete(token, ids).await;
+            }
+            let mut completed = 0;
+            for id in ids {
+                completed += self.inner.complete(&self.holder(id, token), &[id]).await?;
+            }
+            Ok(completed)
+        }
+
+        async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
+            let events: Vec<_> = events.iter().map(|event| self.broken.distort_unsent(event)).collect();
+            if self.broken != Broken::PutsBackAnything {
+                return self.inner.put_back(token, &events).await;
+            }
+            let mut put_back = 0;
+            for event in events {
+                put_back += self.inner.put_back(&self.holder(&event.id, token), &[event]).await?;
+            }
+            Ok(put_back)
+        }
+
+        async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
+            match self.broken {
+                Broken::PrunesYoung => self.sandbox.pass(2 * age).await.map_err(sandbox_error)?,
+                Broken::PrunesUnpublished => {
+                    let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
+                    let left = self.inner.claim(&token, age, &ClaimRequest::new(limit, &orders)).await?;
+                    let ids: Vec<_> = left.iter().map(|event| event.id.as_str()).collect();
+                    self.inner.complete(&token, &ids).await?;
+                }
+                _ => {}
+            }
+            let limit = if self.broken == Broken::PrunesWithoutEnd { usize::MAX } else { limit };
+            self.inner.prune(age, limit).await
+        }
+
+        async fn backlog(&self) -> Result<Backlog, StoreError> {
+            match self.broken {
+                Broken::SeesNoBacklog => Ok(Backlog::default()),
+                _ => self.inner.backlog().await,
+            }
+        }
     }
 
-    async fn backlog(&self) -> Result<Backlog, StoreError> {
-        match self.broken {
-            Broken::SeesNoBacklog => Ok(Backlog::default()),
-            _ => self.inner.backlog().await,
-        }
-    }
-
+    to self.inner;
+    fn product(&self) -> &'static str;
+    fn wake_relays(&self);
+    async fn check(&self) -> Result<(), StoreError>;
     async fn schedule(
         &self,
         db: &mut S::Connection,
         events: &[Event],
         not_before: SystemTime,
-    ) -> Result<(), StoreError> {
-        self.inner.schedule(db, events, not_before).await
-    }
-
-    async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError> {
-        self.inner.cancel(db, id).await
-    }
-
-    fn wake_relays(&self) {
-        self.inner.wake_relays();
-    }
-
-    async fn forward_wake_ups(&self, relay: WakeHandle) {
-        self.inner.forward_wake_ups(relay).await;
-    }
-
-    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-        self.inner.record_heartbeat(heartbeat).await
-    }
-
-    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
-        self.inner.running_relays().await
-    }
-
-    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
-        self.inner.last_relay().await
-    }
-
-    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
-        self.inner.now().await
-    }
-
-    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
-        self.inner.route(route).await
-    }
-
+    ) -> Result<(), StoreError>;
+    async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError>;
+    async fn forward_wake_ups(&self, relay: WakeHandle);
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError>;
+    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError>;
+    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError>;
+    async fn now(&self) -> Result<OffsetDateTime, StoreError>;
+    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError>;
     async fn record_missing(
         &self,
         route: &Subscription,
         since: Option<OffsetDateTime>,
-    ) -> Result<(), StoreError> {
-        self.inner.record_missing(route, since).await
-    }
-
+    ) -> Result<(), StoreError>;
     async fn record_verified(
         &self,
         route: &Subscription,
         time: OffsetDateTime,
         version: Option<i64>,
-    ) -> Result<(), StoreError> {
-        self.inner.record_verified(route, time, version).await
-    }
-
-    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
-        self.inner.revoke_claims(grace).await
-    }
-
+    ) -> Result<(), StoreError>;
+    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError>;
     async fn republish(
         &self,
         published: RangeInclusive<OffsetDateTime>,
         limit: usize,
-    ) -> Result<usize, StoreError> {
-        self.inner.republish(published, limit).await
-    }
-
+    ) -> Result<usize, StoreError>;
     async fn prune_before(
         &self,
         time: OffsetDateTime,
         age: Duration,
         limit: usize,
-    ) -> Result<usize, StoreError> {
-        self.inner.prune_before(time, age, limit).await
-    }
+    ) -> Result<usize, StoreError>;
 }
 
 impl<S: OutboxStore> std::fmt::Debug for BrokenOutbox<S> {

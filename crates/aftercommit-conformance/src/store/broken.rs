@@ -16,10 +16,10 @@ use aftercommit_inbox::driver::dead_letters::FailureAdmin;
 use aftercommit_inbox::driver::failures::FailureStore;
 use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::driver::store::SharedState;
-use async_trait::async_trait;
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 
+use crate::forward::forward;
 use defect::Defect::Store;
 pub use defect::{Broken, Defect};
 pub use fixture::BrokenFixture;
@@ -49,109 +49,76 @@ impl<S: InboxStore> BrokenStore<S> {
     }
 }
 
-#[async_trait]
-impl<S: InboxStore> InboxStore for BrokenStore<S> {
-    type Connection = S::Connection;
-    type Session = BrokenSession<S::Session>;
+forward! {
+    [impl<S: InboxStore> InboxStore for BrokenStore<S>] {
+        type Connection = S::Connection;
+        type Session = BrokenSession<S::Session>;
 
-    fn product(&self) -> &'static str {
-        self.inner.product()
-    }
-
-    fn max_sessions(&self) -> usize {
-        match self.defect {
-            Store(Broken::HoldsAll) => usize::MAX,
-            _ => self.inner.max_sessions(),
-        }
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        match self.defect {
-            Store(Broken::ChecksNothing) => Ok(()),
-            Store(Broken::RefusesAll) => Err(StoreError::new(Fault::Unsafe, "refused")),
-            _ => self.inner.check().await,
-        }
-    }
-
-    async fn open(&self) -> Result<Self::Session, StoreError> {
-        let session = self.inner.open().await.map_err(|error| match self.defect {
-            Store(Broken::MistakesEmptyPools) => StoreError::new(Fault::Refused, "no connection"),
-            _ => error,
-        })?;
-        Ok(BrokenSession::new(session, self.defect, Arc::clone(&self.kept), Arc::clone(&self.open)))
-    }
-
-    fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        match self.defect {
-            Store(Broken::JudgesNothing) => None,
-            Store(Broken::JudgesByText) => {
-                let text = aftercommit_core::driver::chain(error);
-                let conflict = ["deadlock", "locked", "serialize"].iter().any(|word| text.contains(word));
-                let unavailable = ["connection", "timed out"].iter().any(|word| text.contains(word));
-                conflict.then_some(Fault::Conflict).or_else(|| unavailable.then_some(Fault::Unavailable))
+        fn max_sessions(&self) -> usize {
+            match self.defect {
+                Store(Broken::HoldsAll) => usize::MAX,
+                _ => self.inner.max_sessions(),
             }
-            _ => self.inner.classify(error),
+        }
+
+        async fn check(&self) -> Result<(), StoreError> {
+            match self.defect {
+                Store(Broken::ChecksNothing) => Ok(()),
+                Store(Broken::RefusesAll) => Err(StoreError::new(Fault::Unsafe, "refused")),
+                _ => self.inner.check().await,
+            }
+        }
+
+        async fn open(&self) -> Result<Self::Session, StoreError> {
+            let session = self.inner.open().await.map_err(|error| match self.defect {
+                Store(Broken::MistakesEmptyPools) => StoreError::new(Fault::Refused, "no connection"),
+                _ => error,
+            })?;
+            Ok(BrokenSession::new(session, self.defect, Arc::clone(&self.kept), Arc::clone(&self.open)))
+        }
+
+        fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
+            match self.defect {
+                Store(Broken::JudgesNothing) => None,
+                Store(Broken::JudgesByText) => {
+                    let text = aftercommit_core::driver::chain(error);
+                    let conflict = ["deadlock", "locked", "serialize"].iter().any(|word| text.contains(word));
+                    let unavailable = ["connection", "timed out"].iter().any(|word| text.contains(word));
+                    conflict.then_some(Fault::Conflict).or_else(|| unavailable.then_some(Fault::Unavailable))
+                }
+                _ => self.inner.classify(error),
+            }
+        }
+
+        /// A session has its store's defect, so each consumer keeps its own.
+        fn shared_state(&self) -> SharedState {
+            SharedState::default()
         }
     }
 
-    /// A session has its store's defect, so each consumer keeps its own.
-    fn shared_state(&self) -> SharedState {
-        SharedState::default()
-    }
-
-    fn wake_relays(&self) {
-        self.inner.wake_relays();
-    }
-
-    fn failure_store(&self) -> Arc<dyn FailureStore> {
-        self.inner.failure_store()
-    }
-
-    fn failure_admin(&self) -> Arc<dyn FailureAdmin> {
-        self.inner.failure_admin()
-    }
-
-    fn consumer_control(&self) -> Arc<dyn ConsumerControl> {
-        self.inner.consumer_control()
-    }
-
-    async fn apply_migrations(&self) -> Result<(), StoreError> {
-        self.inner.apply_migrations().await
-    }
-
-    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        self.inner.is_empty_for(consumer).await
-    }
-
-    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.inner.pruned_through(consumer).await
-    }
+    to self.inner;
+    fn product(&self) -> &'static str;
+    fn wake_relays(&self);
+    fn failure_store(&self) -> Arc<dyn FailureStore>;
+    fn failure_admin(&self) -> Arc<dyn FailureAdmin>;
+    fn consumer_control(&self) -> Arc<dyn ConsumerControl>;
+    async fn apply_migrations(&self) -> Result<(), StoreError>;
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError>;
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError>;
 }
 
-#[async_trait]
-impl<S: InboxStore> RetentionStore for BrokenStore<S> {
-    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
-        self.inner.record_progress(report).await
-    }
+forward! {
+    [impl<S: InboxStore> RetentionStore for BrokenStore<S>] {}
 
-    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
-        self.inner.progress(consumer).await
-    }
-
+    to self.inner;
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError>;
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError>;
     async fn forget_progress(
         &self,
         consumer: &ConsumerName,
         broker: &str,
         source: &str,
-    ) -> Result<(), StoreError> {
-        self.inner.forget_progress(consumer, broker, source).await
-    }
-
-    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
-        self.inner.prune_records(prune, cursor).await
-    }
-
-    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
-        self.inner.prune_attempts(prune).await
-    }
+    ) -> Result<(), StoreError>;
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError>;
 }

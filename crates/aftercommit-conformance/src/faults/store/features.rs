@@ -9,6 +9,14 @@ use aftercommit_inbox::driver::{LeaseStore, RetentionStore};
 use async_trait::async_trait;
 
 use super::FaultyStore;
+use crate::forward::forward;
+
+impl<S> FaultyStore<S> {
+    fn available(&self) -> Result<&S, StoreError> {
+        self.outage.check()?;
+        Ok(&self.inner)
+    }
+}
 
 #[async_trait]
 impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
@@ -18,13 +26,11 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         keys: &[&LeaseKey],
         duration: Duration,
     ) -> Result<Vec<Acquisition>, StoreError> {
-        self.outage.check()?;
-        self.inner.acquire_leases(&mut session.inner, keys, duration).await
+        self.available()?.acquire_leases(&mut session.inner, keys, duration).await
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
-        self.outage.check()?;
-        self.inner.renew_lease(key, duration).await
+        self.available()?.renew_lease(key, duration).await
     }
 
     async fn release_lease(
@@ -33,8 +39,7 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         key: &LeaseKey,
         after: Duration,
     ) -> Result<bool, StoreError> {
-        self.outage.check()?;
-        self.inner.release_lease(&mut session.inner, key, after).await
+        self.available()?.release_lease(&mut session.inner, key, after).await
     }
 
     async fn complete_lease(
@@ -54,13 +59,11 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         session: &mut Self::Session,
         keys: &[&LeaseKey],
     ) -> Result<Vec<bool>, StoreError> {
-        self.outage.check()?;
-        self.inner.verify_records(&mut session.inner, keys).await
+        self.available()?.verify_records(&mut session.inner, keys).await
     }
 
     async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
-        self.outage.check()?;
-        self.inner.sync_records(&mut session.inner).await
+        self.available()?.sync_records(&mut session.inner).await
     }
 
     async fn replace_token(
@@ -70,40 +73,22 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         token: &str,
         duration: Duration,
     ) -> Result<(), StoreError> {
-        self.outage.check()?;
-        self.inner.replace_token(&mut session.inner, key, token, duration).await
+        self.available()?.replace_token(&mut session.inner, key, token, duration).await
     }
 }
 
-#[async_trait]
-impl<S: RetentionStore> RetentionStore for FaultyStore<S> {
-    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
-        self.outage.check()?;
-        self.inner.record_progress(report).await
-    }
+forward! {
+    [impl<S: RetentionStore> RetentionStore for FaultyStore<S>] {}
 
-    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
-        self.outage.check()?;
-        self.inner.progress(consumer).await
-    }
-
+    to self.available()?;
+    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError>;
+    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError>;
     async fn forget_progress(
         &self,
         consumer: &ConsumerName,
         broker: &str,
         source: &str,
-    ) -> Result<(), StoreError> {
-        self.outage.check()?;
-        self.inner.forget_progress(consumer, broker, source).await
-    }
-
-    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
-        self.outage.check()?;
-        self.inner.prune_records(prune, cursor).await
-    }
-
-    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
-        self.outage.check()?;
-        self.inner.prune_attempts(prune).await
-    }
+    ) -> Result<(), StoreError>;
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError>;
 }

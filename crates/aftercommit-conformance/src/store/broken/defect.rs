@@ -1,5 +1,7 @@
 //! The defects that a broken inbox store can have.
 
+use crate::case::defects;
+
 /// The defects that test aftercommit's own inbox suite. They are not part of the stable API, unlike [`Broken`], which is
 /// exhaustive.
 #[doc(hidden)]
@@ -28,9 +30,7 @@ pub enum Defect {
     StartsAreNotCounted,
 }
 
-/// The defect to introduce.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Broken {
+defects! {
     /// Keys are compared case-insensitively.
     FoldsCase,
     /// The key omits the consumer.
@@ -107,48 +107,4 @@ pub enum Broken {
     MigratesBlindly,
     /// Migrating again loses rows.
     MigratesAnew,
-}
-
-impl Broken {
-    /// Every defect.
-    pub const ALL: &'static [Self] = &[
-        Self::FoldsCase,
-        Self::ForgetsConsumers,
-        Self::CutsIds,
-        Self::ClaimsTwice,
-        Self::TurnsAnswersRound,
-        Self::ChokesOnDuplicates,
-        Self::NeverWaits,
-        Self::ProvesAlways,
-        Self::ProvesTheWrongIds,
-        Self::CommitsUnproved,
-        Self::SwallowsCommitErrors,
-        Self::CommitsNothing,
-        Self::MistakesRefusals,
-        Self::RollbackCommits,
-        Self::RollsBackAnything,
-        Self::SetsNoSavepoints,
-        Self::RollsBackAll,
-        Self::UnclaimsNothing,
-        Self::UnclaimsAnything,
-        Self::KeepsDropped,
-        Self::CountsTwice,
-        Self::StartsTwice,
-        Self::CountsNothing,
-        Self::MovesFirstTimes,
-        Self::LosesTexts,
-        Self::ChokesOnNul,
-        Self::MixesCounters,
-        Self::StartsHandled,
-        Self::ForgetsNothing,
-        Self::JudgesByText,
-        Self::JudgesNothing,
-        Self::MistakesEmptyPools,
-        Self::ChecksNothing,
-        Self::RefusesAll,
-        Self::HoldsAll,
-        Self::BeginsTwice,
-        Self::MigratesBlindly,
-        Self::MigratesAnew,
-    ];
 }
