@@ -7,13 +7,12 @@ use aftercommit_conformance::driver::proxy::{Direction, Pattern};
 use aftercommit_core::{
     Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, SourceError, Subscription,
 };
-use aftercommit_kafka::{Config, connect};
+use aftercommit_kafka::connect;
 use test_servers::services::kafka::Operator;
-use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
-use tokio::task::JoinHandle;
+use test_support::kafka::server::{NODES, ProxiedRoute, Server};
 use tokio::time::{Instant, timeout};
 
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, ack, config_at, take_one, unique, until};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -23,14 +22,12 @@ const MARGIN: Duration = Duration::from_secs(60);
 /// How long the client itself would wait for a response or a coordinator.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(90);
 
-type AckTask = JoinHandle<Result<Settled, SettleError>>;
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_confirms_an_applied_commit_whose_response_was_lost() {
     let fixture = Fixture::new().await;
     let (source, delivery) = fixture.source_and_delivery().await;
     let lost = fixture.route.proxy().swallow_answers_after(commit_request());
-    let settled = ack(delivery);
+    let settled = tokio::spawn(ack(delivery));
     timeout(TIMEOUT, lost.fired()).await.expect("no commit was sent");
     fixture.until_committed().await;
     close(source).await.expect("close should confirm the commit");
@@ -43,7 +40,7 @@ async fn close_reports_the_position_of_an_unconfirmed_commit() {
     let (source, delivery) = fixture.source_and_delivery().await;
     let lost = fixture.route.proxy().cut_before(Direction::ToServer, commit_request());
     fixture.route.proxy().refuse();
-    let settled = ack(delivery);
+    let settled = tokio::spawn(ack(delivery));
     timeout(TIMEOUT, lost.fired()).await.expect("no commit was sent");
     let Err(SourceError::Backend { what, .. }) = close(source).await else { panic!("close should fail") };
     assert!(
@@ -63,11 +60,6 @@ fn commit_request() -> Pattern {
     })
 }
 
-#[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
-fn ack(delivery: Delivery) -> AckTask {
-    tokio::spawn(async { delivery.into_acker().ack().await })
-}
-
 async fn close(source: Box<dyn Source>) -> Result<(), SourceError> {
     let started = Instant::now();
     let result = source.close().await;
@@ -85,7 +77,7 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Self {
         let server = NODES.shared().await.unwrap();
-        let config = with_long_timeouts(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
+        let config = config_at(&server.bootstrap());
         let config = config.with_partitions(1).unwrap();
         let subscription = Subscription::new("billing", unique("closing")).unwrap();
         connect(config).await.unwrap().declare(&subscription).await.unwrap();
@@ -94,7 +86,7 @@ impl Fixture {
 
     /// A member, and its only in-flight message.
     async fn source_and_delivery(&self) -> (Box<dyn Source>, Delivery) {
-        let config = with_long_timeouts(Config::new(&format!("kafka://{}", self.route.bootstrap())).unwrap());
+        let config = config_at(&self.route.bootstrap());
         let config = config.with_close_within(CLOSE_WITHIN).unwrap();
         let config = config.with_request_timeout(CLIENT_TIMEOUT).unwrap();
         let broker = connect(config.with_session_timeout(CLIENT_TIMEOUT).unwrap()).await.unwrap();
@@ -103,8 +95,7 @@ impl Fixture {
         let to = Destination::new(&self.subscription.source);
         let sent = Outgoing::new(to, Message::new("m").with_id("m"));
         publisher.publish(sent).await.unwrap();
-        let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
-        let delivery = batch.into_iter().next().unwrap();
+        let delivery = take_one(&mut source).await;
         (source, delivery)
     }
 

@@ -8,10 +8,9 @@ use aftercommit_kafka::{Config, connect};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
-use test_support::kafka::server::with_long_timeouts;
 use tokio::time::timeout;
 
-use crate::support::{TIMEOUT, send};
+use crate::support::{TIMEOUT, config_at, send};
 
 const TOPIC: &str = "orders";
 /// The deadline where no response is expected. Covers a reconnect, which takes up to a second.
@@ -28,8 +27,7 @@ impl MockBroker {
     async fn new(deadline: Duration) -> Self {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic(TOPIC, 1, 1).unwrap();
-        let config =
-            with_long_timeouts(Config::new(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap());
+        let config = config_at(&cluster.bootstrap_servers());
         let broker = connect(config.with_publish_deadline(deadline).unwrap()).await.unwrap();
         let publisher = Arc::from(broker.publisher().await.unwrap());
         let new = Self { cluster, publisher };

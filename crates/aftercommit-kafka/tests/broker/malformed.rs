@@ -1,16 +1,13 @@
 //! Records that no client library would send, but every broker accepts.
 
 use aftercommit_core::HeaderValue;
-use tokio::time::timeout;
 
 use crate::raw::{self, Header};
-use crate::support::{TIMEOUT, broker, clean_up, config, subscription};
+use crate::support::{clean_up, config, declared, take};
 
 #[tokio::test]
 async fn malformed_header_names_do_not_block_the_partition() {
-    let broker = broker(config().with_partitions(1).unwrap()).await;
-    let subscription = subscription("odd");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(1).unwrap(), "odd").await;
     let malformed: &[Header<'_>] = &[
         (b"before", Some(b"1")),
         (b"\xff\xfe", Some(b"2")),
@@ -21,11 +18,7 @@ async fn malformed_header_names_do_not_block_the_partition() {
     raw::produce(&subscription.source, malformed, b"odd").await;
     raw::produce(&subscription.source, &[], b"next").await;
     let mut source = broker.source(&subscription).await.unwrap();
-    let mut messages = Vec::new();
-    while messages.len() < 2 {
-        let batch = timeout(TIMEOUT, source.recv(2)).await.expect("too few deliveries").unwrap();
-        messages.extend(batch.into_iter().map(|delivery| delivery.message));
-    }
+    let messages: Vec<_> = take(&mut source, 2).await.into_iter().map(|delivery| delivery.message).collect();
     assert_eq!(messages[0].body.as_deref(), Some(&b"odd"[..]));
     assert_eq!(messages[1].body.as_deref(), Some(&b"next"[..]));
     let headers: Vec<_> =

@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
 
 use crate::support::{
-    TIMEOUT, Topic, broker, clean_up, config, count, operate, refused, send, subscription, take, unique,
+    TIMEOUT, Topic, broker, clean_up, config, count, operate_on, refused, send, subscription, take, unique,
 };
 
 async fn publisher() -> Box<dyn Publisher> {
@@ -84,8 +84,7 @@ async fn routing_key_selects_the_partition() {
     let (later, reason) = refused(send(&*publisher, to("order.created"), Message::new("x")).await);
     assert!(!later && reason.contains("order.created"), "{reason}");
     // Partitions that are added are found without waiting for the next refresh.
-    let name = topic.0.clone();
-    operate(move |operator| operator.add_partitions(&name, 4)).await;
+    operate_on(&topic.0, |operator, name| operator.add_partitions(name, 4)).await;
     let receipt = send(&*publisher, to("3"), Message::new("x")).await.unwrap();
     assert_eq!(receipt.position.as_deref(), Some("3/0"));
     topic.delete().await;
@@ -99,8 +98,7 @@ async fn missing_topic_is_a_retryable_refusal_until_it_is_created() {
         let (later, reason) = refused(send(&*publisher, Destination::new(&name), Message::new("x")).await);
         assert!(later && reason.contains("does not exist"), "{reason}");
     }
-    let topic = name.clone();
-    operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
+    operate_on(&name, |operator, name| operator.create_topic(name, 1, &[])).await;
     let receipt = send(&*publisher, Destination::new(&name), Message::new("x")).await.unwrap();
     assert_eq!(receipt.position.as_deref(), Some("0/0"));
     Topic(name).delete().await;
@@ -120,14 +118,12 @@ async fn publishing_resumes_on_a_recreated_topic() {
     for _ in 0..3 {
         timeout(TIMEOUT, until_stored()).await.expect("publishing should succeed");
     }
-    let name = topic.0.clone();
-    operate(move |operator| operator.delete_topic(&name)).await;
+    operate_on(&topic.0, |operator, name| operator.delete_topic(name)).await;
     let result = send(&*publisher, topic.to(), Message::new("gone")).await;
     let not_stored =
         matches!(result, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
     assert!(not_stored, "{result:?}");
-    let name = topic.0.clone();
-    operate(move |operator| operator.create_topic(&name, 1, &[])).await;
+    operate_on(&topic.0, |operator, name| operator.create_topic(name, 1, &[])).await;
     timeout(TIMEOUT, until_stored()).await.expect("the publisher should recover");
     assert!(count(&topic.0).await >= 1);
     topic.delete().await;
@@ -175,8 +171,10 @@ async fn message_over_the_client_limit_is_too_large() {
 /// Publishes `body` to the source topic as another client would, then as a retry and a dead letter with default settings.
 async fn assert_copied(limit: &'static str, compression: Compression, body: Vec<u8>) {
     let subscription = subscription("large-copy");
-    let topic = subscription.source.clone();
-    operate(move |operator| operator.create_topic(&topic, 1, &[("max.message.bytes", limit)])).await;
+    operate_on(&subscription.source, move |operator, name| {
+        operator.create_topic(name, 1, &[("max.message.bytes", limit)])
+    })
+    .await;
     let (other, message) = (config().with_max_message_size(64 << 20).unwrap(), Message::new(body));
     let other = broker(other.with_compression(compression)).await.publisher().await.unwrap();
     send(&*other, Destination::new(&subscription.source), message.clone()).await.unwrap();

@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscript
 use futures_util::future::try_join_all;
 
 use crate::support::{
-    TIMEOUT, ack, broker, clean_up, config, operate, position, send, subscription, take, until,
+    TIMEOUT, ack, broker, clean_up, committed, config, position, send, subscription, take, until,
 };
 
 const RECORDS: u32 = 400;
@@ -77,16 +77,11 @@ async fn blocked_partitions_block_no_others_and_records_arrive_once_in_order() {
         |seen| seen.len() == 10 && have_ended(5..10)(seen),
     )
     .await;
-    let (group, topic) = (format!("{}.tester", subscription.source), subscription.source.clone());
-    let committed = async || {
-        let (group, topic) = (group.clone(), topic.clone());
-        operate(move |operator| operator.committed(&group, &topic)).await
-    };
     until("the others are committed", TIMEOUT, async || {
-        committed().await.values().filter(|offset| **offset == 400).count() == 5
+        committed(&subscription).await.values().filter(|offset| **offset == 400).count() == 5
     })
     .await;
-    assert!(committed().await.range(..5).all(|(_, offset)| *offset == 0));
+    assert!(committed(&subscription).await.range(..5).all(|(_, offset)| *offset == 0));
 
     kept.into_iter().for_each(|delivery| drop(tokio::spawn(ack(delivery))));
     consume(&mut source, &mut seen, |_| false, have_ended(0..10)).await;

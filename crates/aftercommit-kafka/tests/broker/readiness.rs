@@ -4,12 +4,10 @@ use crate::support::{broker, config, delete_topics, subscription, until_down_wit
 
 #[tokio::test]
 async fn member_without_partitions_is_ready_once_its_topic_is_recreated() {
-    let config = config()
-        .with_partitions(1)
-        .unwrap()
-        .with_property("topic.metadata.refresh.interval.ms", "1000")
-        .unwrap();
-    let (broker, subscription) = (broker(config).await, subscription("standby").failures_in_database());
+    let config = config().with_partitions(1).unwrap();
+    let config = config.with_property("topic.metadata.refresh.interval.ms", "1000").unwrap();
+    let broker = broker(config).await;
+    let subscription = subscription("standby").failures_in_database();
     broker.declare(&subscription).await.unwrap();
     let sources = [broker.source(&subscription).await.unwrap(), broker.source(&subscription).await.unwrap()];
     for source in &sources {

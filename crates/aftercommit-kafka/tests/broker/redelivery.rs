@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit_core::{
     Broker, Destination, Message, Outgoing, Publisher, Redelivered, Redelivery, Subscription,
 };
-use aftercommit_kafka::{Config, connect};
+use aftercommit_kafka::connect;
 use futures_util::future::try_join_all;
-use test_support::kafka::server::{NODES, with_long_timeouts};
+use test_support::kafka::server::NODES;
 
-use crate::support::{ack, body, broker, clean_up, config, subscription, take, take_one, unique};
+use crate::support::{ack, body, clean_up, config, config_at, declared, take, take_one, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
 const SHORT_SESSION: Duration = Duration::from_secs(5);
@@ -27,9 +27,7 @@ async fn publish(publisher: &dyn Publisher, topic: &str, numbers: std::ops::Rang
 
 #[tokio::test]
 async fn new_messages_after_a_graceful_close_are_first_deliveries() {
-    let broker = broker(config().with_partitions(1).unwrap()).await;
-    let subscription = subscription("first");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(1).unwrap(), "first").await;
     let publisher = broker.publisher().await.unwrap();
     for round in 0..3 {
         publish(&*publisher, &subscription.source, round * 5..round * 5 + 5).await;
@@ -46,9 +44,7 @@ async fn new_messages_after_a_graceful_close_are_first_deliveries() {
 /// Also when later messages were settled, and when buffered ones were never delivered.
 #[tokio::test]
 async fn graceful_close_flags_only_in_flight_messages_as_possible_redeliveries() {
-    let broker = broker(config().with_partitions(1).unwrap()).await;
-    let subscription = subscription("out");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(1).unwrap(), "out").await;
     publish(&*broker.publisher().await.unwrap(), &subscription.source, 0..10).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let mut in_flight = take(&mut source, 4).await;
@@ -71,9 +67,7 @@ async fn graceful_close_flags_only_in_flight_messages_as_possible_redeliveries()
 /// A member that survives a revocation was not crashed by any of its messages.
 #[tokio::test]
 async fn graceful_rebalance_flags_no_redeliveries() {
-    let broker = broker(config().with_partitions(2).unwrap()).await;
-    let subscription = subscription("moved");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(2).unwrap(), "moved").await;
     let publisher = broker.publisher().await.unwrap();
     for partition in ["0", "1"] {
         let to = Destination::new(&subscription.source).with_routing_key(partition);
@@ -129,6 +123,6 @@ async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
 }
 
 async fn member(bootstrap: &str, session: Duration) -> Arc<dyn Broker> {
-    let config = with_long_timeouts(Config::new(&format!("kafka://{bootstrap}")).unwrap());
+    let config = config_at(bootstrap);
     connect(config.with_partitions(1).unwrap().with_session_timeout(session).unwrap()).await.unwrap()
 }

@@ -11,7 +11,7 @@ use test_support::losses::HeldRecorder;
 
 use crate::logs;
 use crate::support::{
-    TIMEOUT, ack, broker, clean_up, config, consume, operate, position, publish_to, send, subscription,
+    TIMEOUT, ack, clean_up, committed, config, consume, declared, operate_on, position, publish_to, send,
     take_one, until,
 };
 
@@ -29,9 +29,7 @@ fn deleted(recorder: &PrometheusRecorder) -> u64 {
 /// A group that has committed offset 1 and is stopped.
 async fn stopped_group() -> (Arc<dyn Broker>, Subscription) {
     logs::capture();
-    let (broker, subscription) =
-        (broker(config().with_partitions(1).unwrap()).await, subscription("retention"));
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(1).unwrap(), "retention").await;
     publish_to(&*broker, &subscription.source, 0, &["first"]).await;
     let mut source = broker.source(&subscription).await.unwrap();
     consume(&mut source, "first").await;
@@ -40,16 +38,11 @@ async fn stopped_group() -> (Arc<dyn Broker>, Subscription) {
 }
 
 async fn delete_before(subscription: &Subscription, offset: i64) {
-    let name = subscription.source.clone();
-    operate(move |operator| operator.delete_records(&name, 0, offset)).await;
+    operate_on(&subscription.source, move |operator, name| operator.delete_records(name, 0, offset)).await;
 }
 
 async fn until_committed(subscription: &Subscription, offset: i64) {
-    let is_committed = async || {
-        let name = subscription.source.clone();
-        operate(move |operator| operator.committed(&format!("{name}.tester"), &name)).await[&0] == offset
-    };
-    until("the offset is committed", TIMEOUT, is_committed).await;
+    until("the offset is committed", TIMEOUT, async || committed(subscription).await[&0] == offset).await;
 }
 
 /// Publishes one record in each of a committed, an aborted and another committed transaction: six offsets.
@@ -185,9 +178,7 @@ async fn running_source_records_exactly_what_it_has_not_delivered() {
 
 #[tokio::test]
 async fn new_group_transactions_and_consumed_records_are_no_loss() {
-    let (broker, subscription) =
-        (broker(config().with_partitions(1).unwrap()).await, subscription("retention"));
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(1).unwrap(), "retention").await;
     publish_to(&*broker, &subscription.source, 0, &["before the group"; 2]).await;
     let recorder = Arc::new(HeldRecorder::default());
     for start in [2, 8] {

@@ -7,7 +7,7 @@ use aftercommit_kafka::{Assignor, connect};
 
 use crate::logs;
 use crate::support::{
-    Topic, body, broker, clean_up, config, publish_to, subscription, take, until_down_with, until_up,
+    Topic, body, broker, clean_up, config, declared, publish_to, take, until_down_with, until_up,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,8 +27,7 @@ async fn properties_that_prevent_publishing_are_refused_when_connecting() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fetch_may_wait_longer_than_the_request_timeout() {
-    let (plain, subscription) = (broker(config().with_partitions(4).unwrap()).await, subscription("wait"));
-    plain.declare(&subscription).await.unwrap();
+    let (plain, subscription) = declared(config().with_partitions(4).unwrap(), "wait").await;
     for partition in 0..4 {
         publish_to(&*plain, &subscription.source, partition, &["small"]).await;
     }
@@ -44,9 +43,7 @@ async fn fetch_may_wait_longer_than_the_request_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conflicting_assignor_is_reported_until_its_members_have_left() {
     logs::capture();
-    let (old, subscription) =
-        (broker(config().with_assignor(Assignor::Range)).await, subscription("assignor"));
-    old.declare(&subscription).await.unwrap();
+    let (old, subscription) = declared(config().with_assignor(Assignor::Range), "assignor").await;
     let first = old.source(&subscription).await.unwrap();
     until_up(&first.health()).await;
 
@@ -63,9 +60,8 @@ async fn conflicting_assignor_is_reported_until_its_members_have_left() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_timeout_that_the_broker_rejects_is_reported() {
     let config = config().with_max_poll_interval(Duration::from_secs(7200)).unwrap();
-    let broker = broker(config.with_session_timeout(Duration::from_secs(3600)).unwrap()).await;
-    let subscription = subscription("session");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) =
+        declared(config.with_session_timeout(Duration::from_secs(3600)).unwrap(), "session").await;
     let source = broker.source(&subscription).await.unwrap();
     until_down_with(&source.health(), "group.max.session.timeout.ms").await;
     source.close().await.unwrap();

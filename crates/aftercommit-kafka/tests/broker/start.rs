@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, Source, Subscription};
 use aftercommit_kafka::{Config, Start};
 
 use crate::support::{
-    ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until_up,
+    ack, body, clean_up, committed, config, declared, operate_on, publish_to, take, until_up,
 };
 
 fn latest() -> Config {
@@ -18,8 +18,7 @@ fn latest() -> Config {
 /// A topic with one old record in each partition.
 async fn topic(partitions: u16) -> (Arc<dyn Broker>, Subscription) {
     let (broker, subscription) =
-        (broker(latest().with_partitions(partitions.into()).unwrap()).await, subscription("latest"));
-    broker.declare(&subscription).await.unwrap();
+        declared(latest().with_partitions(partitions.into()).unwrap(), "latest").await;
     for partition in 0..partitions {
         publish_to(&*broker, &subscription.source, partition, &["old"]).await;
     }
@@ -48,9 +47,7 @@ async fn start_positions_are_committed_before_readiness_and_survive_a_restart() 
     let (broker, subscription) = topic(3).await;
     let source = ready(&*broker, &subscription).await;
     // Checked while the source runs, so a crash from here on loses nothing either.
-    let name = subscription.source.clone();
-    let committed = operate(move |operator| operator.committed(&format!("{name}.tester"), &name)).await;
-    assert_eq!(committed, BTreeMap::from([(0, 1), (1, 1), (2, 1)]));
+    assert_eq!(committed(&subscription).await, BTreeMap::from([(0, 1), (1, 1), (2, 1)]));
     source.close().await.unwrap();
     for partition in 0..3 {
         publish_to(&*broker, &subscription.source, partition, &["new"]).await;
@@ -66,8 +63,10 @@ async fn partitions_added_later_are_read_from_their_beginning() {
     let (broker, subscription) = topic(1).await;
     ready(&*broker, &subscription).await.close().await.unwrap();
     let add = async |partition: u16| {
-        let name = subscription.source.clone();
-        operate(move |operator| operator.add_partitions(&name, i32::from(partition) + 1)).await;
+        operate_on(&subscription.source, move |operator, name| {
+            operator.add_partitions(name, i32::from(partition) + 1)
+        })
+        .await;
         publish_to(&*broker, &subscription.source, partition, &["added"]).await;
     };
     add(1).await;
@@ -82,8 +81,8 @@ async fn partitions_added_later_are_read_from_their_beginning() {
 #[tokio::test]
 async fn existing_commits_are_kept_and_other_partitions_start_at_the_end() {
     let (broker, subscription) = topic(2).await;
-    let name = subscription.source.clone();
-    operate(move |operator| operator.commit(&format!("{name}.tester"), &name, 0, 0)).await;
+    operate_on(&subscription.source, |operator, name| operator.commit(&format!("{name}.tester"), name, 0, 0))
+        .await;
     let mut source = ready(&*broker, &subscription).await;
     publish_to(&*broker, &subscription.source, 1, &["new"]).await;
     assert_eq!(consume(&mut source, 2).await, ["new", "old"]);
@@ -96,8 +95,7 @@ async fn offset_out_of_range_continues_at_the_oldest_record() {
     let (broker, subscription) = topic(1).await;
     ready(&*broker, &subscription).await.close().await.unwrap();
     publish_to(&*broker, &subscription.source, 0, &["deleted", "kept"]).await;
-    let name = subscription.source.clone();
-    operate(move |operator| operator.delete_records(&name, 0, 2)).await;
+    operate_on(&subscription.source, |operator, name| operator.delete_records(name, 0, 2)).await;
     let mut source = broker.source(&subscription).await.unwrap();
     assert_eq!(consume(&mut source, 1).await, ["kept"]);
     source.close().await.unwrap();

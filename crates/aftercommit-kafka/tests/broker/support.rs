@@ -1,5 +1,6 @@
 //! The shared server, and names that no other run uses.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -29,6 +30,11 @@ pub(crate) fn config() -> Config {
     config.with_session_timeout(SESSION).expect("the session timeout should be valid")
 }
 
+/// The configuration for another node, a proxy or a mock cluster.
+pub(crate) fn config_at(bootstrap: &str) -> Config {
+    with_long_timeouts(Config::new(&format!("kafka://{bootstrap}")).unwrap())
+}
+
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
     aftercommit_kafka::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
@@ -51,6 +57,23 @@ pub(crate) async fn operate<T: Send + 'static>(
     .unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
+/// Like [`operate`], and passes a copy of `name` to the operation.
+pub(crate) async fn operate_on<T: Send + 'static>(
+    name: &str,
+    operation: impl FnOnce(&Operator, &str) -> test_servers::Result<T> + Send + 'static,
+) -> T {
+    let name = name.to_owned();
+    operate(move |operator| operation(operator, &name)).await
+}
+
+/// Connects, and declares a new subscription.
+pub(crate) async fn declared(config: Config, label: &str) -> (Arc<dyn Broker>, Subscription) {
+    let broker = broker(config).await;
+    let subscription = subscription(label);
+    broker.declare(&subscription).await.unwrap();
+    (broker, subscription)
+}
+
 /// A topic created by the operator, and deleted at the end of the test.
 pub(crate) struct Topic(pub(crate) String);
 
@@ -61,8 +84,7 @@ impl Topic {
         settings: &'static [(&'static str, &'static str)],
     ) -> Self {
         let name = unique(label);
-        let topic = name.clone();
-        operate(move |operator| operator.create_topic(&topic, partitions, settings)).await;
+        operate_on(&name, move |operator, name| operator.create_topic(name, partitions, settings)).await;
         Self(name)
     }
 
@@ -121,9 +143,14 @@ pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<Ow
 
 /// Counts the records with a separate client.
 pub(crate) async fn count(topic: &str) -> i64 {
-    let topic = topic.to_owned();
-    let ends = operate(move |operator| operator.ends(&topic)).await;
+    let ends = operate_on(topic, Operator::ends).await;
     ends.values().map(|ends| ends.end - ends.first).sum()
+}
+
+/// The committed offset of each partition of the source.
+pub(crate) async fn committed(subscription: &Subscription) -> BTreeMap<i32, i64> {
+    operate_on(&subscription.source, |operator, name| operator.committed(&format!("{name}.tester"), name))
+        .await
 }
 
 /// Receives the next delivery, checks its body and acknowledges it.

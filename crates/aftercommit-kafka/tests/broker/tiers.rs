@@ -5,18 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, SettleError, Source,
-    Subscription,
+    Broker, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, SettleError, Subscription,
 };
-use aftercommit_kafka::{Assignor, Config, Start, connect};
+use aftercommit_kafka::{Assignor, Start, connect};
 use test_support::broker::ack_each;
-use test_support::kafka::server::{NODES, Server, with_long_timeouts};
+use test_support::kafka::server::{NODES, Server};
 use tokio::time::{Instant, timeout};
 
 use crate::logs;
 use crate::support::{
-    TIMEOUT, ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one,
-    unique, until,
+    TIMEOUT, ack, body, broker, config, config_at, consume, delete_topics, operate, operate_on, publish_to,
+    send, take, take_one, unique, until,
 };
 
 const SHORT: Duration = Duration::from_millis(1500);
@@ -131,8 +130,7 @@ const SHORT_SESSION: Duration = Duration::from_millis(1500);
 const SESSION: Duration = Duration::from_secs(30);
 
 async fn member(bootstrap: &str, assignor: Assignor, session: Duration) -> Arc<dyn Broker> {
-    let config =
-        with_long_timeouts(Config::new(&format!("kafka://{bootstrap}")).unwrap()).with_assignor(assignor);
+    let config = config_at(bootstrap).with_assignor(assignor);
     let config = config.with_partitions(4).unwrap().with_session_timeout(session).unwrap();
     connect(config.with_metadata_refresh(Duration::from_millis(500)).unwrap()).await.unwrap()
 }
@@ -264,7 +262,7 @@ async fn start_latest_does_not_skip_waiting_retries() {
     publisher.publish(Outgoing::new(Destination::new(&own.source), Message::new("old"))).await.unwrap();
     publisher.publish(broker.again(&own, Message::new("waits"), SHORT).unwrap()).await.unwrap();
     for _ in 0..2 {
-        let mut source: Box<dyn Source> = broker.source(&own).await.unwrap();
+        let mut source = broker.source(&own).await.unwrap();
         let delivery = take_one(&mut source).await;
         assert_eq!(body(&delivery), "waits");
         // It is unsettled, so it is redelivered.
@@ -321,8 +319,7 @@ async fn drained_tiers_can_be_deleted_after_a_policy_change() {
     let mut source = broker.source(&new).await.unwrap();
     ack(take_one(&mut source).await).await.unwrap();
 
-    let deleted = tier.clone();
-    operate(move |operator| operator.delete_topic(&deleted)).await;
+    operate_on(&tier, |operator, name| operator.delete_topic(name)).await;
     logs::wait_for(&[&tier, "INFO", "it is not needed"]).await;
     logs::wait_for(&[&old.source, "partitions revoked"]).await;
     publish_to(&*broker, &new.source, 0, &["next"]).await;

@@ -1,12 +1,14 @@
 mod dead_letters;
 
-use aftercommit_core::{BrokerError, Message, Severity};
+use aftercommit_core::{BrokerError, Destination, Message, Severity, Subscription};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
+use test_servers::services::kafka::Operator;
 
 use crate::support::{
-    Topic, broker, clean_up, config, count, dead, only_finding, operate, retries, send, subscription,
+    Topic, broker, clean_up, config, count, dead, declared, only_finding, operate, operate_on, retries, send,
+    subscription,
 };
 
 /// Reads a topic's settings with rdkafka.
@@ -22,25 +24,13 @@ async fn setting(topic: &str, name: &str) -> String {
 
 #[tokio::test]
 async fn declared_topology_has_no_findings_and_is_usable_immediately() {
-    let broker = broker(config().with_partitions(4).unwrap()).await;
-    let subscription = subscription("clean");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(4).unwrap(), "clean").await;
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
-    assert_eq!(
-        operate({
-            let topic = subscription.source.clone();
-            move |operator| operator.ends(&topic)
-        })
-        .await
-        .len(),
-        4
-    );
+    assert_eq!(operate_on(&subscription.source, Operator::ends).await.len(), 4);
 
     let publisher = broker.publisher().await.unwrap();
-    send(&*publisher, aftercommit_core::Destination::new(&subscription.source), Message::new("1"))
-        .await
-        .unwrap();
+    send(&*publisher, Destination::new(&subscription.source), Message::new("1")).await.unwrap();
     let destination = broker.dead_letter(&subscription);
     assert_eq!(destination.name, dead(&subscription));
     send(&*publisher, destination, Message::new("2")).await.unwrap();
@@ -56,11 +46,7 @@ async fn declared_topology_has_no_findings_and_is_usable_immediately() {
         assert_eq!(setting(&dead, name).await, value, "{name}");
     }
     for retry in retries(&subscription) {
-        let ends = operate({
-            let topic = retry.clone();
-            move |operator| operator.ends(&topic)
-        });
-        assert_eq!(ends.await.len(), 4, "{retry}: wrong partition count");
+        assert_eq!(operate_on(&retry, Operator::ends).await.len(), 4, "{retry}: wrong partition count");
         for (name, value) in [
             ("retention.ms", "604800000"),
             ("retention.bytes", "-1"),
@@ -78,8 +64,10 @@ async fn declared_topology_has_no_findings_and_is_usable_immediately() {
 async fn retry_and_dead_letter_topics_inherit_the_source_size_limit() {
     let broker = broker(config()).await;
     let subscription = subscription("largest");
-    let topic = subscription.source.clone();
-    operate(move |operator| operator.create_topic(&topic, 2, &[("max.message.bytes", "5000000")])).await;
+    operate_on(&subscription.source, |operator, name| {
+        operator.create_topic(name, 2, &[("max.message.bytes", "5000000")])
+    })
+    .await;
     broker.declare(&subscription).await.unwrap();
     for topic in retries(&subscription).into_iter().chain([dead(&subscription)]) {
         assert_eq!(setting(&topic, "max.message.bytes").await, "5016384", "{topic}");
@@ -102,7 +90,7 @@ async fn concurrent_declarations_succeed() {
 #[tokio::test]
 async fn partition_count_mismatch_is_an_error_only_if_configured() {
     let topic = Topic::new("counted", 2, &[]).await;
-    let subscription = aftercommit_core::Subscription::new("tester", &topic.0).unwrap();
+    let subscription = Subscription::new("tester", &topic.0).unwrap();
     let error = broker(config().with_partitions(3).unwrap()).await.declare(&subscription).await.unwrap_err();
     let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
     assert!(place.contains(&topic.0) && reason.contains('2') && reason.contains('3'), "{error}");
@@ -146,70 +134,25 @@ async fn opening_a_missing_topic_is_a_topology_error() {
 
 #[tokio::test]
 async fn settings_that_lose_messages_are_reported() {
-    let broker = broker(config()).await;
-    let subscription = subscription("losing");
-    broker.declare(&subscription).await.unwrap();
-    let (source, dead, tier) =
-        (subscription.source.clone(), dead(&subscription), retries(&subscription).remove(3));
-    for (topic, bad, good, severity, what) in [
-        (
-            &source,
-            [("cleanup.policy", "compact")],
-            [("cleanup.policy", "delete")],
-            Severity::Warn,
-            "compacted",
-        ),
-        (
-            &source,
-            [("retention.bytes", "1000000")],
-            [("retention.bytes", "-1")],
-            Severity::Warn,
-            "retention.bytes",
-        ),
-        (&source, [("retention.ms", "60000")], [("retention.ms", "604800000")], Severity::Warn, "1 min only"),
-        (
-            &dead,
-            [("cleanup.policy", "compact")],
-            [("cleanup.policy", "delete")],
-            Severity::Refuse,
-            "compacted",
-        ),
-        (
-            &dead,
-            [("retention.ms", "86400000")],
-            [("retention.ms", "-1")],
-            Severity::Warn,
-            "deleted after 1 d",
-        ),
-        (
-            &tier,
-            [("cleanup.policy", "compact")],
-            [("cleanup.policy", "delete")],
-            Severity::Refuse,
-            "compacted",
-        ),
-        (
-            &tier,
-            [("retention.ms", "3600000")],
-            [("retention.ms", "604800000")],
-            Severity::Warn,
-            "after 30 min and are kept for 1 h",
-        ),
-        (
-            &dead,
-            [("max.message.bytes", "1000")],
-            [("max.message.bytes", "1048588")],
-            Severity::Warn,
-            "up to 1000",
-        ),
+    let (broker, subscription) = declared(config(), "losing").await;
+    let source = subscription.source.clone();
+    let dead = dead(&subscription);
+    let tier = retries(&subscription).remove(3);
+    for (topic, setting, bad, good, severity, what) in [
+        (&source, "cleanup.policy", "compact", "delete", Severity::Warn, "compacted"),
+        (&source, "retention.bytes", "1000000", "-1", Severity::Warn, "retention.bytes"),
+        (&source, "retention.ms", "60000", "604800000", Severity::Warn, "1 min only"),
+        (&dead, "cleanup.policy", "compact", "delete", Severity::Refuse, "compacted"),
+        (&dead, "retention.ms", "86400000", "-1", Severity::Warn, "deleted after 1 d"),
+        (&tier, "cleanup.policy", "compact", "delete", Severity::Refuse, "compacted"),
+        (&tier, "retention.ms", "3600000", "604800000", Severity::Warn, "after 30 min and are kept for 1 h"),
+        (&dead, "max.message.bytes", "1000", "1048588", Severity::Warn, "up to 1000"),
     ] {
-        let name = topic.clone();
-        operate(move |operator| operator.configure_topic(&name, &bad)).await;
+        operate_on(topic, move |operator, name| operator.configure_topic(name, &[(setting, bad)])).await;
         let finding = only_finding(&*broker, &subscription).await;
         assert_eq!(finding.severity, severity, "{finding}");
         assert!(finding.place.ends_with(topic.as_str()) && finding.what.contains(what), "{finding}");
-        let name = topic.clone();
-        operate(move |operator| operator.configure_topic(&name, &good)).await;
+        operate_on(topic, move |operator, name| operator.configure_topic(name, &[(setting, good)])).await;
         assert_eq!(broker.check(&subscription).await.unwrap(), []);
     }
     clean_up(&subscription).await;
@@ -220,8 +163,8 @@ async fn settings_that_lose_messages_are_reported() {
 async fn tier_with_more_partitions_than_its_source_is_refused() {
     let broker = broker(config()).await;
     let subscription = subscription("beyond");
-    let (topic, retry) = (subscription.source.clone(), retries(&subscription).remove(1));
-    operate(move |operator| operator.create_topic(&topic, 2, &[])).await;
+    let retry = retries(&subscription).remove(1);
+    operate_on(&subscription.source, |operator, name| operator.create_topic(name, 2, &[])).await;
     broker.declare(&subscription).await.unwrap();
     operate(move |operator| operator.add_partitions(&retry, 3)).await;
     let finding = only_finding(&*broker, &subscription).await;
@@ -232,11 +175,11 @@ async fn tier_with_more_partitions_than_its_source_is_refused() {
 
 #[tokio::test]
 async fn retention_beyond_the_inbox_and_the_offsets_is_reported() {
-    let broker = broker(config()).await;
-    let subscription = subscription("endless");
-    broker.declare(&subscription).await.unwrap();
-    let topic = subscription.source.clone();
-    operate(move |operator| operator.configure_topic(&topic, &[("retention.ms", "-1")])).await;
+    let (broker, subscription) = declared(config(), "endless").await;
+    operate_on(&subscription.source, |operator, name| {
+        operator.configure_topic(name, &[("retention.ms", "-1")])
+    })
+    .await;
     let findings = broker.check(&subscription).await.unwrap();
     let texts: Vec<_> = findings.iter().map(|finding| finding.what.as_str()).collect();
     assert!(texts.iter().any(|text| text.contains("records are pruned after 7 d")), "{texts:?}");
@@ -249,7 +192,7 @@ async fn retention_beyond_the_inbox_and_the_offsets_is_reported() {
 async fn bindings_and_invalid_names_are_configuration_errors() {
     let broker = broker(config()).await;
     let routed = subscription("routed").with_binding("exchange", "key");
-    let named = aftercommit_core::Subscription::new("tester", "no such/name").unwrap();
+    let named = Subscription::new("tester", "no such/name").unwrap();
     for subscription in [routed, named] {
         assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Config(_))));
         assert!(matches!(broker.check(&subscription).await, Err(BrokerError::Config(_))));

@@ -4,7 +4,9 @@ use aftercommit_core::{Destination, Message, Outgoing, PublishError, Subscriptio
 use futures_util::future::join_all;
 use serde_json::json;
 
-use crate::shared::{Topic, broker, config, operate, publisher, refused, send, send_retry, unique};
+use crate::shared::{
+    Topic, broker, config, declared, operate, operate_on, publisher, refused, send, send_retry, unique,
+};
 use crate::support::{TIMEOUT, ack, take, take_one};
 
 #[tokio::test]
@@ -69,8 +71,7 @@ async fn routing_key_selects_the_partition() {
     assert!(later && reason.contains("partition"), "{reason}");
     let (later, reason) = refused(send(&*publisher, to("order.created"), Message::new("x")).await);
     assert!(!later && reason.contains("order.created"), "{reason}");
-    let name = topic.0.clone();
-    operate(move |operator| operator.add_partitions(&name, 4)).await;
+    operate_on(&topic.0, |operator, name| operator.add_partitions(name, 4)).await;
     send_retry(&*publisher, &to("3"), "x").await;
     let plain = Topic::new("unrouted", None).await;
     send(&*publisher, plain.to().with_routing_key("0"), Message::new("x")).await.unwrap();
@@ -119,8 +120,7 @@ async fn terminated_topic_refuses_without_affecting_other_topics() {
     let (topic, other) = (Topic::new("terminated", None).await, Topic::new("other", None).await);
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
-    let name = topic.0.clone();
-    operate(move |operator| operator.terminate(&name)).await;
+    operate_on(&topic.0, |operator, name| operator.terminate(name)).await;
     let first = send(&*publisher, topic.to(), Message::new("first")).await;
     assert!(first.as_ref().is_err_and(PublishError::is_retryable), "{first:?}");
     let (later, reason) = refused(send(&*publisher, topic.to(), Message::new("second")).await);
@@ -164,8 +164,7 @@ async fn consuming_and_dead_lettering_work_when_schemas_are_enforced() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", &name).unwrap();
     broker.declare(&subscription).await.unwrap();
-    let topic = name.clone();
-    operate(move |operator| operator.publish(&topic, &["by schema"])).await;
+    operate_on(&name, |operator, name| operator.publish(name, &["by schema"])).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let delivery = take_one(&mut source).await;
     let body = delivery.message.body.clone().unwrap();
@@ -182,12 +181,8 @@ async fn consuming_and_dead_lettering_work_when_schemas_are_enforced() {
 async fn exceeded_backlog_quota_is_a_retryable_refusal() {
     let topic = Topic::new("full", None).await;
     let publisher = publisher().await;
-    let name = topic.0.clone();
-    operate(move |operator| {
-        let quota = json!({"limitSize": 10, "policy": "producer_exception"});
-        operator.set_on_topic(&name, "backlogQuota", &quota)
-    })
-    .await;
+    let quota = json!({"limitSize": 10, "policy": "producer_exception"});
+    operate_on(&topic.0, move |operator, name| operator.set_on_topic(name, "backlogQuota", &quota)).await;
     let full = async {
         loop {
             match send(&*publisher, topic.to(), Message::new(vec![0; 1000])).await {
@@ -202,8 +197,7 @@ async fn exceeded_backlog_quota_is_a_retryable_refusal() {
     let (later, reason) = tokio::time::timeout(TIMEOUT, full).await.expect("not full");
     assert!(later && reason.contains("is full"), "{reason}");
     // The quota has room again.
-    let name = topic.0.clone();
-    operate(move |operator| operator.remove_from_topic(&name, "backlogQuota")).await;
+    operate_on(&topic.0, |operator, name| operator.remove_from_topic(name, "backlogQuota")).await;
     let before = topic.count().await;
     let copies = send_retry(&*publisher, &topic.to(), "there is room").await;
     let more = topic.count().await - before;
@@ -214,8 +208,7 @@ async fn exceeded_backlog_quota_is_a_retryable_refusal() {
 #[tokio::test]
 async fn message_over_the_topic_limit_is_too_large_and_others_are_stored() {
     let topic = Topic::new("limit", None).await;
-    let name = topic.0.clone();
-    operate(move |operator| operator.set_on_topic(&name, "maxMessageSize", &json!(2000))).await;
+    operate_on(&topic.0, |operator, name| operator.set_on_topic(name, "maxMessageSize", &json!(2000))).await;
     let publisher = publisher().await;
     let bodies = (0..100).map(|number| vec![7; if number % 10 == 3 { 5000 } else { 900 }]);
     let results = join_all(bodies.map(|body| send(&*publisher, topic.to(), Message::new(body)))).await;
@@ -235,8 +228,7 @@ async fn lowered_size_limit_refuses_only_the_oversized_message() {
     let topic = Topic::new("later", None).await;
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
-    let name = topic.0.clone();
-    operate(move |operator| operator.set_on_topic(&name, "maxMessageSize", &json!(2000))).await;
+    operate_on(&topic.0, |operator, name| operator.set_on_topic(name, "maxMessageSize", &json!(2000))).await;
     // The publisher still has the old limit cached.
     let body = |number: u32| vec![7; if number == 20 { 5000 } else { 900 }];
     let sending = (0..50).map(|number| send(&*publisher, topic.to(), Message::new(body(number))));
@@ -300,8 +292,7 @@ async fn unloading_a_topic_does_not_duplicate_in_flight_publishes() {
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
     let (mut confirmed, mut unknown) = (1, 0);
     for _ in 0..3 {
-        let name = topic.0.clone();
-        let unloading = operate(move |operator| operator.unload(&name));
+        let unloading = operate_on(&topic.0, |operator, name| operator.unload(name));
         let sending = (0..2000).map(|_| send(&*publisher, topic.to(), Message::new("x")));
         let (results, ()) = futures_util::future::join(join_all(sending), unloading).await;
         for result in results {
@@ -324,9 +315,7 @@ async fn unloading_a_topic_does_not_duplicate_in_flight_publishes() {
 /// Pulsar would accept the message and retain it for no subscription.
 #[tokio::test]
 async fn retry_or_dead_letter_without_a_subscription_is_refused() {
-    let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", unique("unread")).unwrap();
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config(), "unread").await;
     let publisher = broker.publisher().await.unwrap();
     let dead_letter = || Outgoing::new(broker.dead_letter(&subscription), Message::new("dead letter"));
     let retry = || broker.again(&subscription, Message::new("again"), Duration::ZERO).unwrap();

@@ -50,6 +50,23 @@ pub(crate) async fn operate<T: Send + 'static>(
     result.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
+/// Like [`operate`], and passes a copy of `name` to the operation.
+pub(crate) async fn operate_on<T: Send + 'static>(
+    name: &str,
+    operation: impl FnOnce(&Operator, &str) -> test_servers::Result<T> + Send + 'static,
+) -> T {
+    let name = name.to_owned();
+    operate(move |operator| operation(operator, &name)).await
+}
+
+/// Connects, and declares a new subscription.
+pub(crate) async fn declared(config: Config, label: &str) -> (Arc<dyn Broker>, Subscription) {
+    let broker = broker(config).await;
+    let subscription = subscription(label);
+    broker.declare(&subscription).await.unwrap();
+    (broker, subscription)
+}
+
 /// A topic created by the operator and deleted at the end of the test.
 pub(crate) struct Topic(pub(crate) String);
 
@@ -59,10 +76,9 @@ impl Topic {
     }
 
     pub(crate) async fn named(name: String, partitions: Option<u32>) -> Self {
-        let topic = name.clone();
-        operate(move |operator| {
-            operator.create_topic(&topic, partitions)?;
-            operator.create_subscription(&topic, KEEPER, Start::Earliest)
+        operate_on(&name, move |operator, name| {
+            operator.create_topic(name, partitions)?;
+            operator.create_subscription(name, KEEPER, Start::Earliest)
         })
         .await;
         Self(name)
@@ -74,16 +90,14 @@ impl Topic {
 
     /// How many messages the broker has stored.
     pub(crate) async fn count(&self) -> u64 {
-        let topic = self.0.clone();
-        operate(move |operator| operator.backlog(&topic, KEEPER)).await.entries
+        operate_on(&self.0, |operator, name| operator.backlog(name, KEEPER)).await.entries
     }
 
     /// The bodies, in stored order.
     pub(crate) async fn bodies(&self) -> Vec<String> {
-        let topic = self.0.clone();
-        operate(move |operator| {
+        operate_on(&self.0, |operator, name| {
             let mut bodies = Vec::new();
-            while let Some(message) = operator.peek(&topic, KEEPER, bodies.len() as u64 + 1)? {
+            while let Some(message) = operator.peek(name, KEEPER, bodies.len() as u64 + 1)? {
                 bodies.push(String::from_utf8_lossy(&message.payload).into_owned());
             }
             Ok(bodies)

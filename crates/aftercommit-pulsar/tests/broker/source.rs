@@ -22,8 +22,8 @@ use aftercommit_pulsar::SubscriptionType;
 use test_servers::services::pulsar::Start;
 
 use crate::support::{
-    QUIET, SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, number, numbers, take, take_until_idle,
-    with_timeout,
+    QUIET, SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, confirm_all, number, numbers, take,
+    take_until_idle, with_timeout,
 };
 
 #[tokio::test]
@@ -34,9 +34,7 @@ async fn acknowledged_messages_are_not_redelivered() {
         let config = topic.config().with_subscription_type(kind);
         let mut source = topic.source_with(config.clone(), 50).await;
         assert!(source.health().is_up());
-        for result in ack_all(take(&mut source, 20).await).await {
-            assert_eq!(result.unwrap(), Settled::Confirmed);
-        }
+        confirm_all(take(&mut source, 20).await).await;
         // This flushes nothing, so the confirmed acknowledgements must already have been applied.
         drop(source);
         topic.until_entries(0).await;

@@ -10,7 +10,7 @@ use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 use test_servers::services::pulsar::{Operator, Start};
-pub(crate) use test_support::broker::{TIMEOUT, take, take_one, until_down, until_up};
+pub(crate) use test_support::broker::{TIMEOUT, take, take_one, until_down, until_down_with, until_up};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 pub(crate) use test_support::until::until;
 
@@ -178,6 +178,13 @@ pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
 /// Settles concurrently, as the inbox consumer does for a batch.
 pub(crate) async fn ack_all(deliveries: Vec<Delivery>) -> Vec<Result<Settled, SettleError>> {
     futures_util::future::join_all(deliveries.into_iter().map(ack)).await
+}
+
+/// Like [`ack_all`], and asserts that the broker confirms each acknowledgement.
+pub(crate) async fn confirm_all(deliveries: Vec<Delivery>) {
+    for result in ack_all(deliveries).await {
+        assert_eq!(result.unwrap(), Settled::Confirmed);
+    }
 }
 
 /// Cuts a client off from the broker, as a crash would. The REST API stays reachable.

@@ -3,17 +3,15 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Message, Severity, Subscription};
 use aftercommit_pulsar::SubscriptionType;
 use serde_json::{Value, json};
-use test_servers::services::pulsar::Start;
 
 use crate::shared::{
-    Topic, broker, clean_up, client, config, dead, only_finding, operate, retry, send, subscription, unique,
+    Topic, broker, clean_up, client, config, dead, declared, only_finding, operate, operate_on, retry, send,
+    subscription, unique,
 };
 
 #[tokio::test]
 async fn declared_topology_has_no_findings_and_is_usable_immediately() {
-    let broker = broker(config().with_partitions(4).unwrap()).await;
-    let subscription = subscription("clean");
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config().with_partitions(4).unwrap(), "clean").await;
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
@@ -38,13 +36,7 @@ async fn declared_topology_has_no_findings_and_is_usable_immediately() {
 async fn subscription_starts_at_the_earliest_message_and_accepts_any_name() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("bil/ling é", format!("{}ö:+%# x", unique("named"))).unwrap();
-    let source = subscription.source.clone();
-    operate(move |operator| {
-        operator.create_topic(&source, None)?;
-        operator.create_subscription(&source, "keeper", Start::Earliest)
-    })
-    .await;
-    let to = aftercommit_core::Destination::new(&subscription.source);
+    let to = Topic::named(subscription.source.clone(), None).await.to();
     send(&*broker.publisher().await.unwrap(), to, Message::new("before")).await.unwrap();
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
@@ -109,9 +101,9 @@ async fn check_reports_missing_topology_without_creating_it() {
         assert_eq!(places().await, topics.each_ref().map(|topic| full(topic)));
     }
     broker.declare(&subscription).await.unwrap();
-    let declared = topics.clone();
+    let existing = topics.clone();
     operate(move |operator| {
-        declared.iter().try_for_each(|topic| operator.delete_subscription(topic, "tester"))
+        existing.iter().try_for_each(|topic| operator.delete_subscription(topic, "tester"))
     })
     .await;
     let without = |topic: &str| format!("subscription tester of {}", full(topic));
@@ -135,8 +127,7 @@ async fn opening_a_missing_topic_or_subscription_is_a_topology_error() {
         assert!(reason.contains("does not exist"), "{error}");
         assert!(broker.dead_letters(subscription).await.is_err());
     }
-    let name = topic.0.clone();
-    let subscribed = operate(move |operator| operator.subscriptions(&name)).await;
+    let subscribed = operate_on(&topic.0, |operator, name| operator.subscriptions(name)).await;
     assert_eq!(subscribed, ["keeper"], "opening should not create a subscription");
     topic.delete().await;
 }
@@ -173,13 +164,11 @@ async fn settings_that_lose_messages_are_reported() {
         (dead, "inactiveTopicPolicies", caught_up, Severity::Refuse, "deleted with its"),
     ];
     for (topic, policy, value, severity, what) in cases {
-        let name = topic.clone();
-        operate(move |operator| operator.set_on_topic(&name, policy, &value)).await;
+        operate_on(topic, move |operator, name| operator.set_on_topic(name, policy, &value)).await;
         let finding = only_finding(&*broker, &subscription).await;
         assert_eq!(finding.severity, severity, "{finding}");
         assert!(finding.place.ends_with(topic.as_str()) && finding.what.contains(what), "{finding}");
-        let name = topic.clone();
-        operate(move |operator| operator.remove_from_topic(&name, policy)).await;
+        operate_on(topic, move |operator, name| operator.remove_from_topic(name, policy)).await;
         assert_eq!(broker.check(&subscription).await.unwrap(), [], "after {policy}");
     }
     clean_up(&subscription).await;
@@ -187,12 +176,12 @@ async fn settings_that_lose_messages_are_reported() {
 
 #[tokio::test]
 async fn disabled_subscription_type_is_reported() {
-    let broker = broker(config()).await;
-    let subscription = subscription("types");
-    broker.declare(&subscription).await.unwrap();
-    let name = subscription.source.clone();
+    let (broker, subscription) = declared(config(), "types").await;
     let types = json!(["Failover"]);
-    operate(move |operator| operator.set_on_topic(&name, "subscriptionTypesEnabled", &types)).await;
+    operate_on(&subscription.source, move |operator, name| {
+        operator.set_on_topic(name, "subscriptionTypesEnabled", &types)
+    })
+    .await;
     let finding = only_finding(&*broker, &subscription).await;
     assert!(finding.severity == Severity::Refuse && finding.what.contains("not enabled"), "{finding}");
     clean_up(&subscription).await;
@@ -222,9 +211,7 @@ async fn subscription_expiry_is_reported() {
 
 #[tokio::test]
 async fn consumers_of_another_subscription_type_are_reported() {
-    let subscription = subscription("members");
-    let own = broker(config()).await;
-    own.declare(&subscription).await.unwrap();
+    let (own, subscription) = declared(config(), "members").await;
     let client = client().await;
     let member = client.consumer().with_topic(&subscription.source).with_subscription("tester");
     let member = member.with_subscription_type(pulsar::SubType::Failover);

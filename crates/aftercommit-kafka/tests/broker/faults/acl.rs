@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_kafka::{Assignor, Config, connect};
+use aftercommit_kafka::{Assignor, Config};
 use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
 use crate::logs;
-use crate::support::{ack, consume, publish_to, subscription, take, until_down_with, until_up};
+use crate::support::{ack, consume, declared, publish_to, take, until_down_with, until_up};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS;User:admin
@@ -46,8 +46,7 @@ async fn node() -> (Arc<Node>, Config) {
 #[tokio::test]
 async fn health_reports_a_revoked_acl_and_recovers_on_an_idle_topic() {
     let (node, config) = node().await;
-    let (broker, subscription) = (connect(config).await.unwrap(), subscription("acl"));
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config, "acl").await;
     let mut source = broker.source(&subscription).await.unwrap();
     let (health, topic) = (source.health(), &subscription.source);
     until_up(&health).await;
@@ -73,9 +72,7 @@ async fn health_reports_a_revoked_acl_and_recovers_on_an_idle_topic() {
 async fn tier_access_can_be_revoked_with_failures_in_the_database() {
     logs::capture();
     let (node, config) = node().await;
-    let (broker, old) =
-        (connect(config.with_assignor(Assignor::Range)).await.unwrap(), subscription("revoked"));
-    broker.declare(&old).await.unwrap();
+    let (broker, old) = declared(config.with_assignor(Assignor::Range), "revoked").await;
     let new = old.failures_in_database();
     let topic = &new.source;
     let mut source = broker.source(&new).await.unwrap();

@@ -4,13 +4,14 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use aftercommit_kafka::{Assignor, Config, connect};
+use aftercommit_kafka::Assignor;
 use futures_util::FutureExt as _;
 use test_servers::services::kafka::{Node, NodeOptions};
-use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
-use crate::support::{TIMEOUT, consume, publish_to, subscription, unique, until, until_down_with, until_up};
+use crate::support::{
+    TIMEOUT, config_at, consume, declared, publish_to, unique, until, until_down_with, until_up,
+};
 
 fn overwrite(log: &Path, old: &str, new: &str) {
     let at = fs::read(log).unwrap().windows(old.len()).position(|bytes| bytes == old.as_bytes()).unwrap();
@@ -23,12 +24,8 @@ async fn corrupt_record_stops_its_partition_until_it_is_intact_again() {
     let settings = format!("log.dirs={}\n", data.display());
     let start = move || Node::start(NodeOptions { extra_config: &settings, ..NodeOptions::default() });
     let node = spawn_blocking(start).await.unwrap().unwrap();
-    let config = with_long_timeouts(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
-    let (broker, subscription) = (
-        connect(config.with_assignor(Assignor::Range).with_partitions(2).unwrap()).await.unwrap(),
-        subscription("crc"),
-    );
-    broker.declare(&subscription).await.unwrap();
+    let config = config_at(&node.bootstrap()).with_assignor(Assignor::Range).with_partitions(2).unwrap();
+    let (broker, subscription) = declared(config, "crc").await;
     let topic = &subscription.source;
     publish_to(&*broker, topic, 0, &["before", "amount=100", "after"]).await;
     let log = data.join(format!("{topic}-0/00000000000000000000.log"));

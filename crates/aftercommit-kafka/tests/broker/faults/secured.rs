@@ -10,7 +10,7 @@ use test_servers::services::kafka::{Node, NodeOptions, Security, User};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
-use crate::support::{send, unique};
+use crate::support::{config_at, declared, send, unique};
 
 const PASSWORD: &str = "hunter2";
 
@@ -31,9 +31,7 @@ async fn node() -> Node {
 }
 
 async fn round_trip(config: Config) {
-    let broker = connect(with_long_timeouts(config)).await.unwrap();
-    let subscription = Subscription::new("tester", unique("secured")).unwrap();
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(with_long_timeouts(config), "secured").await;
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
     // Larger than one TLS record.
@@ -109,7 +107,7 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
 
 /// The node would create any topic that a client with librdkafka's defaults requests.
 async fn assert_no_auto_creation(node: &Node) {
-    let config = with_long_timeouts(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
+    let config = config_at(&node.bootstrap());
     let broker = connect(config).await.unwrap();
     let subscription = Subscription::new("tester", unique("auto")).unwrap();
     let publisher = broker.publisher().await.unwrap();

@@ -9,8 +9,8 @@ use tokio::task::spawn_blocking;
 
 use crate::logs;
 use crate::support::{
-    TIMEOUT, ack, body, broker, clean_up, config, count, dead, operate, send, subscription, take, take_one,
-    unique, until,
+    TIMEOUT, ack, body, clean_up, config, count, dead, declared, operate_on, send, take, take_one, unique,
+    until,
 };
 
 struct Fixture {
@@ -21,8 +21,7 @@ struct Fixture {
 
 impl Fixture {
     async fn with(bodies: &[&'static str]) -> Self {
-        let (broker, subscription) = (broker(config()).await, subscription("backlog"));
-        broker.declare(&subscription).await.unwrap();
+        let (broker, subscription) = declared(config(), "backlog").await;
         let fixture = Self { broker, topic: dead(&subscription), subscription };
         fixture.publish(bodies).await;
         fixture
@@ -31,9 +30,8 @@ impl Fixture {
     async fn publish(&self, bodies: &[&'static str]) {
         let publisher = self.broker.publisher().await.unwrap();
         for body in bodies {
-            send(&*publisher, self.broker.dead_letter(&self.subscription), Message::new(*body))
-                .await
-                .unwrap();
+            let to = self.broker.dead_letter(&self.subscription);
+            send(&*publisher, to, Message::new(*body)).await.unwrap();
         }
     }
 
@@ -105,8 +103,7 @@ async fn backlog_excludes_records_deleted_while_reading() {
     let fixture = Fixture::with(&["a", "b"]).await;
     let mut source = fixture.open().await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining);
-    let topic = fixture.topic.clone();
-    operate(move |operator| operator.delete_records(&topic, 0, 2)).await;
+    operate_on(&fixture.topic, |operator, name| operator.delete_records(name, 0, 2)).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained);
     fixture.finish(source).await;
 }
@@ -121,8 +118,7 @@ async fn deleting_the_group_redelivers_only_from_the_first_unsettled_record() {
         }
     }
     source.close().await.unwrap();
-    let group = fixture.topic.clone();
-    operate(move |operator| operator.delete_group(&group)).await;
+    operate_on(&fixture.topic, |operator, name| operator.delete_group(name)).await;
     let mut source = fixture.open().await;
     assert_eq!(take(&mut source, 2).await.iter().map(body).collect::<Vec<_>>(), ["unsettled", "staged"]);
     fixture.finish(source).await;
@@ -132,8 +128,7 @@ async fn deleting_the_group_redelivers_only_from_the_first_unsettled_record() {
 async fn reader_that_settles_nothing_deletes_nothing_and_logs_settled_records() {
     logs::capture();
     let fixture = Fixture::with(&["a", "b"]).await;
-    let topic = fixture.topic.clone();
-    operate(move |operator| operator.commit(&topic, &topic, 0, 2)).await;
+    operate_on(&fixture.topic, |operator, name| operator.commit(name, name, 0, 2)).await;
     let mut source = fixture.open().await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained, "both are below the committed offset");
     source.close().await.unwrap();
@@ -149,8 +144,10 @@ async fn refused_deletion_is_logged_and_the_settlement_is_kept() {
     let mut source = fixture.open().await;
     ack(take_one(&mut source).await).await.unwrap();
     // Brokers refuse to delete records of a compacted topic.
-    let topic = fixture.topic.clone();
-    operate(move |operator| operator.configure_topic(&topic, &[("cleanup.policy", "compact")])).await;
+    operate_on(&fixture.topic, |operator, name| {
+        operator.configure_topic(name, &[("cleanup.policy", "compact")])
+    })
+    .await;
     source.close().await.unwrap();
     logs::wait_for(&[&fixture.topic, "Deleting them failed", "\"offset\":1"]).await;
     let mut source = fixture.open().await;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{BrokerError, Destination, Message, Subscription};
+use aftercommit_core::{BrokerError, Destination, Message};
 use aftercommit_pulsar::{Config, connect};
 use serde_json::json;
 use test_servers::services::pulsar::{Node, NodeOptions, start_issuer};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::block_in_place;
 
-use crate::shared::{send, unique};
+use crate::shared::{declared, send};
 use crate::support::{ack, take_one};
 
 const SECRET: &str = "hunter2";
@@ -45,9 +45,7 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
         with_long_timeouts(Config::new(&format!("{}&{keys}", node.url())).unwrap())
     };
 
-    let broker = connect(config(&issuer, SECRET)).await.unwrap();
-    let subscription = Subscription::new("tester", unique("oauth")).unwrap();
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config(&issuer, SECRET), "oauth").await;
     let (publisher, mut source) =
         (broker.publisher().await.unwrap(), broker.source(&subscription).await.unwrap());
     send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await.unwrap();

@@ -12,13 +12,11 @@ use test_servers::services::pulsar::{Node, NodeOptions};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 
-use crate::shared::{refused, send, unique};
+use crate::shared::{declared, refused, send, unique};
 use crate::support::{ack, python, take, take_one};
 
 async fn round_trip(config: Config) {
-    let broker = connect(config).await.unwrap();
-    let subscription = Subscription::new("tester", unique("secured")).unwrap();
-    broker.declare(&subscription).await.unwrap();
+    let (broker, subscription) = declared(config, "secured").await;
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
     // Larger than one TLS record.

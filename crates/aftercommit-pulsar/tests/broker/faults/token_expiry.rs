@@ -13,8 +13,8 @@ use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::shared::{send, send_retry, unique};
-use crate::support::{TIMEOUT, ack, number, take_one, until, until_down, until_up};
+use crate::shared::{declared, send, send_retry, unique};
+use crate::support::{TIMEOUT, ack, number, take_one, until_down, until_down_with, until_up};
 
 /// Long enough to open a source and a publisher, even on a busy machine.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(30);
@@ -49,15 +49,7 @@ impl Drop for TokenFile {
     }
 }
 
-/// A private topic, created with a token that does not expire during the test.
-async fn declared(url: &str, token: &str) -> Subscription {
-    let broker = connect(with_long_timeouts(Config::new(url).unwrap()).with_token(token)).await.unwrap();
-    let subscription = Subscription::new("tester", unique("expiring")).unwrap();
-    broker.declare(&subscription).await.unwrap();
-    subscription
-}
-
-/// A source and a publisher for such a topic, authenticated by the token file.
+/// A source and a publisher for a declared topic, authenticated by the token file.
 struct Endpoints {
     broker: std::sync::Arc<dyn Broker>,
     source: Box<dyn Source>,
@@ -94,7 +86,9 @@ async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
         spawn_blocking(move || started(options)).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     let url = node.url();
     let permanent = node.token("operator").unwrap();
-    let (first, second) = (declared(&url, &permanent).await, declared(&url, &permanent).await);
+    let operator = with_long_timeouts(Config::new(&url).unwrap()).with_token(&permanent);
+    let (_, first) = declared(operator.clone(), "expiring").await;
+    let (_, second) = declared(operator, "expiring").await;
     let expiry = SystemTime::now() + TOKEN_LIFETIME;
     let expiring = node.token_until("operator", expiry).unwrap();
     let (renewed, expired) = (TokenFile::new(&expiring), TokenFile::new(&expiring));
@@ -117,8 +111,7 @@ async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
     assert_eq!(number(&one.take().await), 2);
 
     // The REST API's response to the first attempt to resubscribe.
-    let is_reported = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
-    until("health to report the expired token", TIMEOUT, is_reported).await;
+    until_down_with(&other.source.health(), "401").await;
     let config = with_long_timeouts(Config::new(&url).unwrap()).with_token_file(expired.path());
     let error = connect(config).await.err().unwrap();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");

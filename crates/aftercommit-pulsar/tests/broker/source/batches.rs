@@ -9,7 +9,7 @@ use aftercommit_core::{Broker as _, Delivery, FailureClass, HeaderValue, Message
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use test_support::pulsar::server::route_config;
 
-use crate::support::{TIMEOUT, Topic, ack_all, take, until, with_timeout};
+use crate::support::{TIMEOUT, Topic, ack_all, take, until, until_down, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
 const NULLS: &str = r#"
@@ -91,8 +91,7 @@ async fn null_value_waits_while_the_rest_api_is_unavailable() {
     let mut source = topic.source_with(route_config(&route), 20).await;
     route.proxies()[1].refuse();
     topic.python(NULLS).await;
-    let health = source.health();
-    until("health to go down", TIMEOUT, async || !health.is_up()).await;
+    until_down(&source.health()).await;
     route.proxies()[1].accept().unwrap();
     let all = take(&mut source, 6).await;
     assert_eq!(all.iter().filter(|delivery| delivery.message.body.is_none()).count(), 2);

@@ -8,7 +8,8 @@ use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
 use crate::raw::{abandon_first_of, publish_chunks};
 use crate::support::{
-    SUBSCRIPTION, SUBSCRIPTION_TYPES, TIMEOUT, Topic, ack, ack_all, number, take, take_one, until, until_up,
+    SUBSCRIPTION, SUBSCRIPTION_TYPES, TIMEOUT, Topic, ack, ack_all, number, take, take_one, until,
+    until_down_with, until_up,
 };
 
 async fn source(topic: &Topic, kind: SubscriptionType) -> Box<dyn Source> {
@@ -124,15 +125,14 @@ async fn orphaned_chunk_is_reported_until_it_is_completed_or_skipped() {
         topic.publish(0..3).await;
         let mut source = source(&topic, kind).await;
         let health = source.health();
-        let reports = |text| health.reason().is_some_and(|reason| reason.contains(text));
         ack_all(take(&mut source, 3).await).await;
-        until("a report of the first", TIMEOUT, async || reports(":0 is incomplete")).await;
+        until_down_with(&health, ":0 is incomplete").await;
         assert_eq!(topic.entries().await, 2);
         publish_chunks(&topic, &[("12", 1)]).await;
         let completed = take_one(&mut source).await;
         assert_eq!(number(&completed), 12);
         ack(completed).await.unwrap();
-        until("a report of the second", TIMEOUT, async || reports(":1 is incomplete")).await;
+        until_down_with(&health, ":1 is incomplete").await;
         topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 1)).await;
         until_up(&health).await;
         topic.until_entries(0).await;

@@ -6,7 +6,7 @@ use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
 use test_support::pulsar::server::{ProxiedRoute, route_config};
 
-use crate::support::{Topic, ack, ack_all, number, take, take_one, take_until_idle, with_timeout};
+use crate::support::{Topic, ack, confirm_all, number, take, take_one, take_until_idle, with_timeout};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
 const QUIET: Duration = Duration::from_millis(2500);
@@ -53,9 +53,7 @@ async fn failover_consumer_resumes_in_order_after_the_active_one_crashes() {
     assert_eq!(held.iter().map(number).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
     idle.extend(take_until_idle(&mut survivor.source, QUIET).await);
     assert!(idle.is_empty(), "both consumers received from the same partition");
-    for result in ack_all(held.drain(..40).collect()).await {
-        assert_eq!(result.unwrap(), Settled::Confirmed);
-    }
+    confirm_all(held.drain(..40).collect()).await;
 
     crashing.kill();
     // Settled messages are not redelivered; the others are, in order.
@@ -93,9 +91,7 @@ async fn successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
     if !is_first_active {
         std::mem::swap(&mut first, &mut successor);
     }
-    for result in ack_all(held.drain(2..6).collect()).await {
-        assert_eq!(result.unwrap(), Settled::Confirmed);
-    }
+    confirm_all(held.drain(2..6).collect()).await;
     first.kill();
     let received = take(&mut successor.source, 26).await;
     assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter((0..2).chain(6..30)));
@@ -123,9 +119,7 @@ async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
     .await;
     assert!(take_until_idle(&mut previous, QUIET).await.is_empty(), "the standby consumer received messages");
     assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter(0..10));
-    for result in ack_all(received).await {
-        assert_eq!(result.unwrap(), Settled::Confirmed);
-    }
+    confirm_all(received).await;
 }
 
 #[tokio::test]
