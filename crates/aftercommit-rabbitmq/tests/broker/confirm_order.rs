@@ -1,14 +1,14 @@
 //! A minimal fake broker sends returns and confirms in orders that are legal but rare. lapin attaches a return to
 //! whichever confirm it applies next.
 
-use std::io::{Read, Write};
+use std::io::Read as _;
 use std::net::{TcpListener, TcpStream};
 
 use aftercommit_core::{Destination, Message, PublishError};
 use aftercommit_rabbitmq::Config;
 use futures_util::future::join_all;
 
-use crate::raw::{long, short};
+use crate::raw::{Peer, long, short};
 use crate::support::{TIMEOUT, long_timeouts, send};
 
 const COUNT: u64 = 40;
@@ -22,38 +22,8 @@ struct Published {
     body: Vec<u8>,
 }
 
-struct Peer(TcpStream);
-
+/// The broker's side of the protocol.
 impl Peer {
-    fn frame(&mut self, kind: u8, channel: u16, payload: &[u8]) {
-        let frame = [&[kind][..], &channel.to_be_bytes(), &long(payload), &[0xce]].concat();
-        self.0.write_all(&frame).unwrap();
-    }
-
-    fn method(&mut self, channel: u16, class: u16, method: u16, arguments: &[u8]) {
-        self.frame(1, channel, &[&class.to_be_bytes()[..], &method.to_be_bytes(), arguments].concat());
-    }
-
-    /// The type and payload of the next frame that is not a heartbeat.
-    fn read(&mut self) -> Option<(u8, Vec<u8>)> {
-        loop {
-            let mut prefix = [0; 7];
-            self.0.read_exact(&mut prefix).ok()?;
-            let len = u32::from_be_bytes([prefix[3], prefix[4], prefix[5], prefix[6]]);
-            let mut payload = vec![0; usize::try_from(len).unwrap() + 1];
-            self.0.read_exact(&mut payload).ok()?;
-            payload.pop();
-            if prefix[0] != 8 {
-                return Some((prefix[0], payload));
-            }
-        }
-    }
-
-    fn expect(&mut self, class: u16, method: u16) {
-        let (_, payload) = self.read().unwrap();
-        assert_eq!(payload[..4], [class.to_be_bytes(), method.to_be_bytes()].concat());
-    }
-
     fn open(stream: TcpStream) -> Self {
         let mut peer = Self(stream);
         peer.0.read_exact(&mut [0; 8]).unwrap();
@@ -67,7 +37,7 @@ impl Peer {
     }
 
     fn handle_close(&mut self) {
-        while let Some((_, payload)) = self.read() {
+        while let Some(payload) = self.read() {
             match payload[..4] {
                 [0, 20, 0, 40] => self.method(1, 20, 41, &[]),
                 [0, 10, 0, 50] => self.method(0, 10, 51, &[]),
@@ -83,9 +53,9 @@ impl Peer {
         self.method(1, 85, 11, &[]);
         let mut all = Vec::new();
         for tag in 1..=COUNT {
-            let (_, method) = self.read().unwrap();
-            let (_, header) = self.read().unwrap();
-            let (_, body) = self.read().unwrap();
+            let method = self.read().unwrap();
+            let header = self.read().unwrap();
+            let body = self.read().unwrap();
             let returned = method.windows(UNROUTABLE_KEY.len()).any(|part| part == UNROUTABLE_KEY.as_bytes());
             all.push(Published { tag, returned, header, body });
         }

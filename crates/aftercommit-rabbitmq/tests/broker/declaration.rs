@@ -5,7 +5,7 @@ use aftercommit_rabbitmq::Config;
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, broker, plain_config, unique};
+use crate::support::{Queue, broker, plain_config, subscription};
 
 /// The findings for the source queue itself.
 async fn check(config: Config, subscription: &Subscription) -> Vec<Finding> {
@@ -30,7 +30,7 @@ async fn lossy_source_queue_is_refused_unless_accepted() {
         (&long, true, json!({}), "auto-delete"),
         ("lossy", false, json!({ "x-queue-type": "quorum", "x-delivery-limit": 0 }), "delivery limit"),
     ] {
-        let subscription = Subscription::new("tester", unique(name)).unwrap();
+        let subscription = subscription(name);
         let _queue = Queue::of(broker(plain_config()).await, subscription.clone());
         let body = json!({ "durable": true, "auto_delete": auto_delete, "arguments": arguments });
         management::put(&format!("queues/%2f/{}", subscription.source), &body);
@@ -77,7 +77,7 @@ async fn assumed_delivery_limit_is_reported_unless_configured() {
 
 #[tokio::test]
 async fn reading_a_declaration_creates_no_queue() {
-    let subscription = Subscription::new("tester", unique("missing")).unwrap();
+    let subscription = subscription("missing");
     for _ in 0..2 {
         assert!(check(plain_config(), &subscription).await[0].what.starts_with("it is missing"));
     }

@@ -1,15 +1,15 @@
 //! A delivery limit loses nothing, and only messages near it are copied.
 
-use aftercommit_core::{Backlog, BrokerError, Delivery, Message, Redelivered, Source, Subscription};
+use aftercommit_core::{Backlog, BrokerError, Delivery, Message, Redelivered, Source};
 use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection, ConnectionProperties};
 use serde_json::json;
 use test_support::broker::ack_each;
 
-use crate::management;
+use crate::management::{self, User};
 use crate::support::{
-    Queue, ack, assert_no_delivery, broker, plain_config, send, take, take_one, text, unique,
+    Queue, ack, assert_no_delivery, broker, plain_config, send, subscription, take, take_one, text,
 };
 
 fn texts(deliveries: &[Delivery]) -> Vec<String> {
@@ -22,11 +22,11 @@ fn numbers(count: usize) -> Vec<String> {
 
 /// Dead letters in a queue that an operator declared with this delivery limit.
 async fn dead_letters(limit: u32, count: usize) -> Queue {
-    let subscription = Subscription::new("tester", unique("limited")).unwrap().with_prefetch(10).unwrap();
+    let subscription = subscription("limited").with_prefetch(10).unwrap();
     let queue = Queue::of(broker(plain_config()).await, subscription);
     let dead = queue.broker.dead_letter(&queue.subscription);
     management::queue(&dead.routing_key, &json!({ "x-queue-type": "quorum", "x-delivery-limit": limit }));
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     for body in numbers(count) {
         send(&*publisher, dead.clone(), Message::new(body)).await.unwrap();
     }
@@ -148,16 +148,13 @@ async fn restarts_lose_and_repeat_nothing_while_messages_arrive() {
 
 #[tokio::test]
 async fn copy_equals_its_original_and_reaches_no_other_queue() {
-    let (queue, other, user) = (limited(1).await, limited(1).await, unique("producer"));
+    let queue = limited(1).await;
+    let other = limited(1).await;
     let key = queue.subscription.source.as_str();
     management::bind(key, "amq.topic", key);
-    management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
-    management::put(
-        &format!("permissions/%2f/{user}"),
-        &json!({ "configure": "", "read": "", "write": ".*" }),
-    );
+    let user = User::new("", &json!({ "configure": "", "read": "", "write": ".*" }));
     let mut url = url::Url::parse(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
-    url.set_username(&user).and(url.set_password(Some("p"))).unwrap();
+    url.set_username(&user.0).and(url.set_password(Some("p"))).unwrap();
     let producer = Connection::connect(url.as_str(), ConnectionProperties::default()).await.unwrap();
     let mut headers = FieldTable::default();
     headers.insert("tenant".into(), AMQPValue::ShortInt(7));
@@ -166,7 +163,7 @@ async fn copy_equals_its_original_and_reaches_no_other_queue() {
     let properties = BasicProperties::default()
         .with_headers(headers)
         .with_message_id("id".into())
-        .with_user_id(user.as_str().into())
+        .with_user_id(user.0.as_str().into())
         .with_expiration("3600000".into())
         .with_priority(7)
         .with_timestamp(1_700_000_000)
@@ -195,7 +192,6 @@ async fn copy_equals_its_original_and_reaches_no_other_queue() {
         assert_eq!(original.get_or_insert_with(|| received.clone()), &received, "start {start}");
         source.close().await.unwrap();
     }
-    management::delete(&format!("users/{user}"));
     assert_no_delivery(&mut other.source().await).await;
 }
 
@@ -266,17 +262,11 @@ async fn dead_letter_backlog_is_drained_only_after_the_last_delivery() {
 #[tokio::test]
 async fn reader_who_cannot_republish_is_refused_unless_there_is_no_limit() {
     let queue = dead_letters(5, 1).await;
-    let user = unique("reader");
-    management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
-    management::put(
-        &format!("permissions/%2f/{user}"),
-        &json!({ "configure": "", "read": ".*", "write": "" }),
-    );
-    let config = plain_config().with_credentials(&user, "p");
+    let user = User::new("", &json!({ "configure": "", "read": ".*", "write": "" }));
+    let config = plain_config().with_credentials(&user.0, "p");
     let refused = broker(config.clone()).await.dead_letters(&queue.subscription).await.err();
     let allowed =
         broker(config.assume_no_delivery_limit()).await.dead_letters(&queue.subscription).await.err();
-    management::delete(&format!("users/{user}"));
     let Some(BrokerError::Denied { reason, .. }) = refused else { panic!("{refused:?}") };
     for part in ["delivery-limit", "set_permissions", "assume_no_delivery_limit=true"] {
         assert!(reason.contains(part), "{reason}");

@@ -1,7 +1,9 @@
 //! Administers the shared server. Each function panics on failure, except for cleanup.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use test_servers::services::rabbitmq::Operator;
+
+use crate::support::unique;
 
 fn operator() -> Operator {
     test_servers::services::rabbitmq::operator().unwrap()
@@ -68,5 +70,28 @@ impl Policy {
 impl Drop for Policy {
     fn drop(&mut self) {
         let _ = operator().delete_policy(&self.0);
+    }
+}
+
+/// A user with the password `p`, deleted when dropped.
+pub(crate) struct User(pub(crate) String);
+
+impl User {
+    pub(crate) fn new(tags: &str, permissions: &Value) -> Self {
+        let user = Self(unique("user"));
+        put(&format!("users/{}", user.0), &json!({ "password": "p", "tags": tags }));
+        user.allow(permissions);
+        user
+    }
+
+    /// Replaces the user's permissions.
+    pub(crate) fn allow(&self, permissions: &Value) {
+        put(&format!("permissions/%2f/{}", self.0), permissions);
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        delete_all(vec![format!("users/{}", self.0)]);
     }
 }

@@ -8,42 +8,9 @@ use crate::management;
 use crate::support::{Queue, ack, assert_no_delivery, config, plain_config, send, take_one, text};
 
 #[tokio::test]
-async fn concurrent_routable_and_unroutable_publishes_get_their_own_results() {
-    let queue = Queue::new("halves").await;
-    let publisher = queue.broker.publisher().await.unwrap();
-    for round in 0..5 {
-        let publishes = (0..200).map(|n| {
-            let is_routable = n % 2 == 0;
-            let to = if is_routable {
-                queue.destination()
-            } else {
-                Destination::new("").with_routing_key("test.nowhere")
-            };
-            let publisher = &publisher;
-            async move { (n, is_routable, send(&**publisher, to, Message::new(format!("{round}/{n}"))).await) }
-        });
-        for (n, is_routable, result) in join_all(publishes).await {
-            match result {
-                Ok(_) => assert!(is_routable, "{n} should be unroutable"),
-                Err(PublishError::Unroutable { .. }) => assert!(!is_routable, "{n} should be confirmed"),
-                Err(error) => panic!("{n}: {error}"),
-            }
-        }
-    }
-    let mut source = queue.source().await;
-    let mut bodies = HashSet::new();
-    while bodies.len() < 500 {
-        let delivery = take_one(&mut source).await;
-        bodies.insert(text(&delivery));
-        ack(delivery).await.unwrap();
-    }
-    assert_no_delivery(&mut source).await;
-}
-
-#[tokio::test]
 async fn missing_exchange_does_not_affect_later_publishes() {
     let queue = Queue::new("missing").await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     for _ in 0..3 {
         let result = send(&*publisher, Destination::new("test.no.exchange"), Message::new("x")).await;
         match result.unwrap_err() {
@@ -59,7 +26,7 @@ async fn missing_exchange_does_not_affect_later_publishes() {
 #[tokio::test]
 async fn missing_exchange_does_not_affect_concurrent_publishes() {
     let queue = Queue::new("among").await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     let publishes = (0..60).map(|n| {
         let to = match n % 3 {
             0 => Destination::new("test.no.exchange"),
@@ -85,7 +52,7 @@ async fn deleted_exchange_leaves_in_flight_publishes_unknown_then_is_refused() {
     let queue = Queue::new("deleted").await;
     let exchange = crate::support::unique("deleted.exchange");
     management::put(&format!("exchanges/%2f/{exchange}"), &serde_json::json!({ "type": "fanout" }));
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     let result = send(&*publisher, Destination::new(&exchange), Message::new("x")).await;
     assert!(matches!(result, Err(PublishError::Unroutable { .. })), "{result:?}");
     management::delete(&format!("exchanges/%2f/{exchange}"));
@@ -123,7 +90,7 @@ async fn full_queue_stores_exactly_the_confirmed_messages() {
         management::queue(&name, &arguments);
         let broker = crate::support::broker(config()).await;
         let queue = Queue::of(broker, Subscription::new("tester", name).unwrap());
-        let publisher = queue.broker.publisher().await.unwrap();
+        let publisher = queue.publisher().await;
         let publishes = (0..1000).map(|n| {
             let to = if n % 5 == 0 {
                 queue.destination().with_routing_key("test.nowhere")
@@ -159,7 +126,7 @@ async fn full_queue_stores_exactly_the_confirmed_messages() {
 #[tokio::test]
 async fn names_and_bodies_that_do_not_fit_are_refused_before_sending() {
     let queue = Queue::with(config().with_max_message_size(1000).unwrap(), "fit", None).await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     let long = "x".repeat(256);
     for (to, message) in [
         (queue.destination().with_routing_key(&long), Message::new("")),
@@ -189,7 +156,7 @@ async fn ordered_batch_requires_a_quorum_queue_without_a_length_limit() {
             let outgoing =
                 |number: usize| Outgoing::new(queue.destination(), Message::new(number.to_string()));
             let messages: Vec<_> = (0..300).map(outgoing).collect();
-            let results = queue.broker.publisher().await.unwrap().publish_in_order(&messages).await;
+            let results = queue.publisher().await.publish_in_order(&messages).await;
             assert_eq!(results.into_iter().flatten().filter(Result::is_ok).count(), count, "{arguments}");
             let mut source = queue.source().await;
             for number in 0..count {

@@ -4,26 +4,12 @@ use aftercommit_core::{BrokerError, Concern, Finding, NearDeliveryLimit, Severit
 use serde_json::json;
 use url::Url;
 
-use crate::management;
+use crate::management::{self, User};
 use crate::support::{Queue, ack, broker, config, plain_config, take_one, text, unique};
 
-/// A user who may only read one queue. Deleted on drop.
-struct Reader(String);
-
-impl Reader {
-    fn of(queue: &str) -> Self {
-        let user = unique("reader");
-        management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));
-        let permissions = json!({ "configure": "", "read": format!("^{queue}$"), "write": "" });
-        management::put(&format!("permissions/%2f/{user}"), &permissions);
-        Self(user)
-    }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        management::delete_all(vec![format!("users/{}", self.0)]);
-    }
+/// A user who may only read one queue.
+fn reader(queue: &str) -> User {
+    User::new("", &json!({ "configure": "", "read": format!("^{queue}$"), "write": "" }))
 }
 
 fn subscription(label: &str) -> Subscription {
@@ -37,10 +23,9 @@ fn refusals(findings: Vec<Finding>) -> Vec<Finding> {
 #[tokio::test]
 async fn read_permission_on_the_source_is_sufficient() {
     let exchange = unique("events");
-    let queue = Queue::of(broker(config()).await, subscription("read-only").with_binding(&exchange, "a"));
+    let queue = Queue::declared(config(), subscription("read-only").with_binding(&exchange, "a")).await;
     let subscription = &queue.subscription;
-    queue.broker.declare(subscription).await.unwrap();
-    let user = Reader::of(&subscription.source);
+    let user = reader(&subscription.source);
     let mut denied = Url::parse(&test_servers::services::rabbitmq::management_url().unwrap()).unwrap();
     denied.set_username(&user.0).and_then(|()| denied.set_password(Some("p"))).unwrap();
     for config in [plain_config(), config(), plain_config().with_management(denied.as_str()).unwrap()] {
@@ -62,7 +47,8 @@ async fn read_permission_on_the_source_is_sufficient() {
 /// A relay's user usually has no permission on a required consumer's queue.
 #[tokio::test]
 async fn missing_source_is_refused_for_a_user_without_permission_on_it() {
-    let (user, subscription) = (Reader::of("other"), subscription("deleted"));
+    let user = reader("other");
+    let subscription = subscription("deleted");
     let findings = broker(config().with_credentials(&user.0, "p")).await.check(&subscription).await.unwrap();
     let place = format!("queue {}", subscription.source);
     assert_eq!(refusals(findings).iter().filter(|finding| finding.place == place).count(), 1);

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::task::block_in_place;
 
 use crate::management;
-use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, send, take_one, unique};
+use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, send, subscription, take_one};
 
 /// A management API that shows five replicas for every queue, in place of a five-node cluster.
 async fn five_replicas() -> String {
@@ -72,7 +72,7 @@ async fn idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
         (&plain, true, RetryPolicy::default()),
         (&managed, false, ordered),
     ] {
-        let subscription = Subscription::new("tester", unique("majority")).unwrap().with_retry(retry);
+        let subscription = subscription("majority").with_retry(retry);
         let arguments = format!(
             r#"[{{<<"x-queue-type">>, longstr, <<"quorum">>}}, {{<<"x-single-active-consumer">>, bool, {is_single_active}}}]"#
         );

@@ -34,7 +34,7 @@ async fn restarts_during_publishing_repeat_and_reorder_nothing() {
     let queue = Queue::with(config().assume_no_delivery_limit(), "arrivals", Some(300)).await;
     let done = AtomicBool::new(false);
     let publishing = async {
-        let publisher = queue.broker.publisher().await.unwrap();
+        let publisher = queue.publisher().await;
         for number in (0..).take_while(|_| !done.load(Ordering::Relaxed)) {
             send(&*publisher, queue.destination(), Message::new(format!("{number}"))).await.unwrap();
         }

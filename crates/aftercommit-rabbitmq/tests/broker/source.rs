@@ -58,22 +58,6 @@ async fn concurrent_acknowledgements_leave_the_deliveries_between_them() {
 }
 
 #[tokio::test]
-async fn ackers_of_a_closed_source_are_lost() {
-    let queue = Queue::new("closed").await;
-    queue.publish(1..=2).await;
-    let mut source = queue.source().await;
-    let mut deliveries = take(&mut source, 2).await;
-    let health = source.health();
-    source.close().await.unwrap();
-    assert!(!health.is_up());
-    let error = ack(deliveries.remove(0)).await.unwrap_err();
-    assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    let error = deliveries.remove(0).release(Redelivery::Now).await.unwrap_err();
-    assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    assert_eq!(take(&mut queue.source().await, 2).await.len(), 2);
-}
-
-#[tokio::test]
 async fn dropping_a_source_redelivers_its_unsettled_messages() {
     let queue = Queue::new("dropped").await;
     queue.publish([1]).await;
@@ -132,26 +116,6 @@ async fn delay_above_the_longest_hold_is_refused() {
     let late = Redelivery::After(longest + Duration::from_millis(1));
     let error = take_one(&mut source).await.release(late).await.unwrap_err();
     assert!(matches!(error, SettleError::Unsupported { .. }), "{error:?}");
-}
-
-#[tokio::test]
-async fn prefetch_bounds_unsettled_and_released_deliveries() {
-    for queue in [
-        Queue::with(config(), "prefetch", Some(3)).await,
-        Queue::with(config().with_queue_type(aftercommit_rabbitmq::QueueType::Classic), "prefetch", Some(3))
-            .await,
-    ] {
-        queue.publish(1..=10).await;
-        let mut source = queue.source().await;
-        assert_eq!(source.capabilities().prefetch, 3);
-        let mut unsettled = take(&mut source, 3).await;
-        assert_no_delivery(&mut source).await;
-        unsettled.remove(0).release(Redelivery::After(Duration::from_secs(60))).await.unwrap();
-        assert_no_delivery(&mut source).await;
-        ack(unsettled.remove(0)).await.unwrap();
-        assert_eq!(text(&take_one(&mut source).await), "4");
-        assert_no_delivery(&mut source).await;
-    }
 }
 
 #[tokio::test]

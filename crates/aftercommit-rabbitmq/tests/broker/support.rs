@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::HEADER_PREFIX;
-use aftercommit_core::{Broker, Delivery, Destination, HeaderValue, Headers, Message, Source, Subscription};
+use aftercommit_core::{
+    Broker, Delivery, Destination, HeaderValue, Headers, Message, Publisher, Source, Subscription,
+};
 use aftercommit_rabbitmq::{Config, QueueType};
 pub(crate) use test_support::broker::{ack, send, take, take_one};
 use tokio::time::timeout;
@@ -18,10 +20,7 @@ pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
 pub(crate) fn config() -> Config {
     let management = test_servers::services::rabbitmq::management_url().expect("AFTERCOMMIT_PORT_BASE");
-    Config::new(&test_servers::services::rabbitmq::url().expect("AFTERCOMMIT_PORT_BASE"))
-        .and_then(|config| config.with_management(&management))
-        .map(long_timeouts)
-        .expect("invalid shared server URLs")
+    plain_config().with_management(&management).unwrap()
 }
 
 /// Without the management API, so policies are invisible.
@@ -45,6 +44,10 @@ pub(crate) fn unique(label: &str) -> String {
     format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
+pub(crate) fn subscription(label: &str) -> Subscription {
+    Subscription::new("tester", unique(label)).unwrap()
+}
+
 /// A declared queue without bindings, reached through the default exchange.
 pub(crate) struct Queue {
     pub(crate) broker: Arc<dyn Broker>,
@@ -61,19 +64,20 @@ impl Queue {
     }
 
     pub(crate) async fn with(config: Config, label: &str, prefetch: Option<u16>) -> Self {
-        let broker = broker(config).await;
-        let mut subscription = Subscription::new("tester", unique(label)).unwrap();
-        if let Some(prefetch) = prefetch {
-            subscription = subscription.with_prefetch(prefetch).unwrap();
-        }
-        broker.declare(&subscription).await.unwrap();
-        Self { broker, subscription }
+        let mut subscription = subscription(label);
+        subscription.prefetch = prefetch;
+        Self::declared(config, subscription).await
+    }
+
+    pub(crate) async fn declared(config: Config, subscription: Subscription) -> Self {
+        let queue = Self::of(broker(config).await, subscription);
+        queue.broker.declare(&queue.subscription).await.unwrap();
+        queue
     }
 
     /// A source that an operator declared with these arguments, without tiers or a dead-letter queue.
     pub(crate) async fn existing(config: Config, arguments: &serde_json::Value, prefetch: u16) -> Self {
-        let subscription =
-            Subscription::new("tester", unique("existing")).unwrap().with_prefetch(prefetch).unwrap();
+        let subscription = subscription("existing").with_prefetch(prefetch).unwrap();
         management::queue(&subscription.source, arguments);
         Self::of(broker(config).await, subscription)
     }
@@ -91,8 +95,12 @@ impl Queue {
         self.broker.source(&self.subscription).await.unwrap()
     }
 
+    pub(crate) async fn publisher(&self) -> Box<dyn Publisher> {
+        self.broker.publisher().await.unwrap()
+    }
+
     pub(crate) async fn publish(&self, bodies: impl IntoIterator<Item = impl ToString>) {
-        let publisher = self.broker.publisher().await.unwrap();
+        let publisher = self.publisher().await;
         for body in bodies {
             send(&*publisher, self.destination(), Message::new(body.to_string())).await.unwrap();
         }

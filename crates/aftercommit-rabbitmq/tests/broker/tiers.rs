@@ -14,8 +14,8 @@ use serde_json::json;
 use crate::management::{self, Policy};
 use crate::raw::{RawMessage, RawPublisher, entry, long};
 use crate::support::{
-    Queue, TIMEOUT, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send, take_one,
-    text, unique,
+    Queue, TIMEOUT, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send,
+    subscription, take_one, text, unique,
 };
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -28,10 +28,7 @@ fn retry(delays: &[Duration]) -> RetryPolicy {
 }
 
 async fn queue(label: &str, delays: &[Duration]) -> Queue {
-    let subscription = Subscription::new("tester", unique(label)).unwrap().with_retry(retry(delays));
-    let queue = Queue::of(broker(config()).await, subscription);
-    queue.broker.declare(&queue.subscription).await.unwrap();
-    queue
+    Queue::declared(config(), subscription(label).with_retry(retry(delays))).await
 }
 
 /// The retry copy of a failed message, as the consumer creates it.
@@ -94,7 +91,7 @@ async fn retry_returns_intact_after_its_delay_to_its_own_consumer_only() {
 #[tokio::test]
 async fn copy_with_zero_delay_bypasses_the_tiers() {
     let queue = queue("at.once", &[LONG]).await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     publisher.publish(retry_of(&queue, &full_message(), Duration::ZERO)).await.unwrap();
     let delivery = take_one(&mut queue.source().await).await;
     assert!(delivery.message.commands.is_empty(), "{:?}", delivery.message.commands);
@@ -103,7 +100,7 @@ async fn copy_with_zero_delay_bypasses_the_tiers() {
 #[tokio::test]
 async fn long_delay_does_not_block_a_shorter_one() {
     let queue = queue("beside", &[SHORT, LONG]).await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     for (body, delay) in [("long", LONG), ("short", SHORT)] {
         publisher.publish(retry_of(&queue, &Message::new(body), delay)).await.unwrap();
     }
@@ -115,7 +112,7 @@ async fn long_delay_does_not_block_a_shorter_one() {
 #[tokio::test]
 async fn missing_tier_is_unroutable_until_declared() {
     let queue = queue("missing.tier", &[SHORT]).await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     let outgoing = retry_of(&queue, &Message::new("waits"), SHORT);
     management::delete_queue(&outgoing.destination.routing_key);
     let error = publisher.publish(outgoing.clone()).await.unwrap_err();
@@ -140,7 +137,7 @@ async fn full_dead_letter_queue_refuses_publishes_until_there_is_room() {
 }
 
 async fn assert_refused_until_there_is_room(queue: &Queue, copy: Outgoing) {
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     let full = json!({ "max-length": 1, "overflow": "reject-publish" });
     let policy = Policy::on(&copy.destination.routing_key, &full);
     // The broker accepts slightly more than the limit.
@@ -186,7 +183,8 @@ async fn declaring_a_tier_with_other_settings_returns_the_broker_error() {
 #[tokio::test]
 async fn headers_that_outgrow_a_frame_in_a_tier_arrive_intact() {
     let queue = queue("big.header", &[SHORT]).await;
-    let (publisher, mut source) = (queue.broker.publisher().await.unwrap(), queue.source().await);
+    let publisher = queue.publisher().await;
+    let mut source = queue.source().await;
     // Just below the default `frame_max` of 131,072 bytes, until the broker adds `x-death`.
     let trace = "x".repeat(130_900);
     let mut big = Message::new("big");
@@ -203,7 +201,8 @@ async fn headers_that_outgrow_a_frame_in_a_tier_arrive_intact() {
 #[tokio::test]
 async fn headers_that_fill_a_frame_are_retried_and_dead_lettered_intact() {
     let queue = queue("full.frame", &[SHORT]).await;
-    let (publisher, mut source) = (queue.broker.publisher().await.unwrap(), queue.source().await);
+    let publisher = queue.publisher().await;
+    let mut source = queue.source().await;
     // The default `frame_max` of 131,072 bytes, to the last byte.
     let trace = "x".repeat(131_072 - 8 - 14 - 4 - (1 + 5 + 1 + 4) - 1);
     let headers = entry(b"trace", b'S', &long(trace.as_bytes()));
@@ -236,6 +235,6 @@ async fn body_falsely_marked_as_packed_arrives_unchanged() {
     let queue = queue("claimed", &[SHORT]).await;
     let mut message = Message::new("no table");
     message.headers.set("aftercommit-headers-in-body", HeaderValue::Bool(true));
-    send(&*queue.broker.publisher().await.unwrap(), queue.destination(), message).await.unwrap();
+    send(&*queue.publisher().await, queue.destination(), message).await.unwrap();
     assert_eq!(text(&take_one(&mut queue.source().await).await), "no table");
 }

@@ -2,15 +2,16 @@ use std::time::Duration;
 
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{Broker, BrokerError, FailureClass, Finding, Message, Severity, Subscription};
-use aftercommit_rabbitmq::{Config, QueueType};
+use aftercommit_rabbitmq::QueueType;
 use serde_json::json;
+use test_support::broker::only_finding;
 use test_support::until::until;
 
+use crate::management::{self, User};
 use crate::support::{
-    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, send, take_one, text,
-    unique,
+    Queue, TIMEOUT, ack, assert_no_delivery, broker, config, full_message, plain_config, preserved_fields,
+    send, subscription, take_one, text, unique,
 };
-use crate::{management, support};
 
 fn refused(findings: &[Finding]) -> Vec<&Finding> {
     findings.iter().filter(|finding| finding.severity == Severity::Refuse).collect()
@@ -23,7 +24,7 @@ async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
         let found = findings.iter().find(|found| found.severity == severity && found.what.contains(what));
         found.cloned().ok_or_else(|| format!("{findings:?}"))
     };
-    until(what, support::TIMEOUT, poll).await
+    until(what, TIMEOUT, poll).await
 }
 
 /// The findings once the broker reports the policies of new queues, which it does with their statistics.
@@ -33,32 +34,30 @@ async fn check_with_policies(broker: &dyn Broker, subscription: &Subscription) -
         let are_visible = findings.iter().all(|found| !found.what.contains("not visible yet"));
         if are_visible { Ok(findings) } else { Err(format!("{findings:?}")) }
     };
-    until("the policies are visible", support::TIMEOUT, poll).await
+    until("the policies are visible", TIMEOUT, poll).await
 }
 
 #[tokio::test]
 async fn declared_topology_passes_the_check_and_routes_messages() {
     for kind in [QueueType::Quorum, QueueType::Classic] {
-        let broker = broker(config().with_queue_type(kind)).await;
         let exchange = unique("exchange");
-        let subscription =
-            Subscription::new("tester", unique("clean")).unwrap().with_binding(&exchange, "order.*");
-        let _queue = Queue::of(broker.clone(), subscription.clone());
-        broker.declare(&subscription).await.unwrap();
-        broker.declare(&subscription).await.unwrap();
-        assert_eq!(check_with_policies(&*broker, &subscription).await, []);
+        let bound = subscription("clean").with_binding(&exchange, "order.*");
+        let queue = Queue::declared(config().with_queue_type(kind), bound).await;
+        let Queue { broker, subscription } = &queue;
+        broker.declare(subscription).await.unwrap();
+        assert_eq!(check_with_policies(&**broker, subscription).await, []);
 
         let to = aftercommit_core::Destination::new(&exchange).with_routing_key("order.created");
         let publisher = broker.publisher().await.unwrap();
         send(&*publisher, to, Message::new("routed")).await.unwrap();
-        send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
-        let mut source = broker.source(&subscription).await.unwrap();
+        send(&*publisher, broker.dead_letter(subscription), Message::new("dead")).await.unwrap();
+        let mut source = queue.source().await;
         let delivery = take_one(&mut source).await;
         assert_eq!(delivery.message.origin.destination, exchange);
         assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("order.created"));
         assert_eq!(text(&delivery), "routed");
         ack(delivery).await.unwrap();
-        let mut dead = broker.dead_letters(&subscription).await.unwrap();
+        let mut dead = broker.dead_letters(subscription).await.unwrap();
         assert_eq!(text(&take_one(&mut dead).await), "dead");
     }
 }
@@ -68,12 +67,18 @@ async fn missing_parts_are_refused_and_named() {
     let broker = broker(config()).await;
     let source = unique("missing");
     let subscription = Subscription::new("tester", &source).unwrap().with_binding("test.no.exchange", "k");
-    let findings = broker.check(&subscription).await.unwrap();
-    let places: Vec<_> = refused(&findings).iter().map(|finding| finding.place.clone()).collect();
     let own =
         ["dead", "retry.30s", "retry.5min", "retry.30min"].map(|own| format!("queue {source}.tester.{own}"));
-    let expected = [format!("queue {source}")].into_iter().chain(own);
-    assert_eq!(places, expected.chain(["exchange test.no.exchange".to_owned()]).collect::<Vec<_>>());
+    let mut expected = vec![format!("queue {source}")];
+    expected.extend(own);
+    expected.push("exchange test.no.exchange".to_owned());
+    // Twice, because neither checking nor subscribing may declare anything.
+    for _ in 0..2 {
+        let findings = broker.check(&subscription).await.unwrap();
+        let places: Vec<_> = refused(&findings).iter().map(|finding| finding.place.clone()).collect();
+        assert_eq!(places, expected);
+        assert!(broker.source(&subscription).await.is_err());
+    }
 }
 
 #[tokio::test]
@@ -106,31 +111,21 @@ async fn missing_binding_is_refused_with_the_command_that_fixes_it() {
 
 #[tokio::test]
 async fn check_without_the_management_api_reports_unchecked_settings() {
-    let config = Config::new(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
-    let broker = broker(support::long_timeouts(config)).await;
-    let subscription = Subscription::new("tester", unique("unseen")).unwrap();
-    let _queue = Queue::of(broker.clone(), subscription.clone());
-    broker.declare(&subscription).await.unwrap();
-    let findings = broker.check(&subscription).await.unwrap();
-    let [finding] = &findings[..] else { panic!("{findings:?}") };
+    let queue = Queue::with(plain_config(), "unseen", None).await;
+    let finding = only_finding(&*queue.broker, &queue.subscription).await;
     assert_eq!(finding.severity, Severity::Warn);
     assert!(finding.fix().contains("add ?management="), "{finding}");
     // The binding may be missing.
-    let bound = subscription.with_binding("amq.topic", "order.created");
-    assert_eq!(broker.check(&bound).await.unwrap()[0].severity, Severity::Unseen);
+    let bound = queue.subscription.clone().with_binding("amq.topic", "order.created");
+    assert_eq!(queue.broker.check(&bound).await.unwrap()[0].severity, Severity::Unseen);
 }
 
 #[tokio::test]
 async fn unavailable_management_api_is_only_a_warning() {
     let unused = test_servers::ports::reserve().unwrap();
     let unreachable = format!("http://guest:guest@127.0.0.1:{}", unused.get());
-    let config = Config::new(&test_servers::services::rabbitmq::url().unwrap()).unwrap();
-    let broker = broker(support::long_timeouts(config).with_management(&unreachable).unwrap()).await;
-    let subscription = Subscription::new("tester", unique("unasked")).unwrap();
-    let _queue = Queue::of(broker.clone(), subscription.clone());
-    broker.declare(&subscription).await.unwrap();
-    let findings = broker.check(&subscription).await.unwrap();
-    let [finding] = &findings[..] else { panic!("{findings:?}") };
+    let queue = Queue::with(plain_config().with_management(&unreachable).unwrap(), "unasked", None).await;
+    let finding = only_finding(&*queue.broker, &queue.subscription).await;
     assert_eq!(finding.severity, Severity::Warn);
     assert!(finding.what.contains("failed to fetch"), "{finding}");
 }
@@ -143,7 +138,7 @@ async fn existing_source_queue_is_used_unchanged() {
         json!({ "x-queue-type": "quorum", "x-delivery-limit": -1, "x-single-active-consumer": true }),
     ] {
         let broker = broker(config()).await;
-        let subscription = Subscription::new("tester", unique("other")).unwrap();
+        let subscription = subscription("other");
         let _queue = Queue::of(broker.clone(), subscription.clone());
         management::queue(&subscription.source, &arguments);
         broker.declare(&subscription).await.unwrap();
@@ -165,7 +160,7 @@ async fn limits_that_drop_confirmed_messages_are_refused() {
         (json!({ "x-delivery-limit": 9 }), "after 9 deliveries"),
     ] {
         let broker = broker(config()).await;
-        let subscription = Subscription::new("tester", unique("limits")).unwrap();
+        let subscription = subscription("limits");
         let mut arguments = argument.clone();
         arguments["x-queue-type"] = "quorum".into();
         management::queue(&subscription.source, &arguments);
@@ -185,7 +180,7 @@ async fn check_finds_a_policy_added_after_declaration() {
 #[tokio::test]
 async fn length_limit_that_rejects_publishes_is_accepted() {
     let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", unique("full")).unwrap();
+    let subscription = subscription("full");
     let _queue = Queue::of(broker.clone(), subscription.clone());
     let mut arguments =
         json!({ "x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish" });
@@ -204,7 +199,7 @@ async fn length_limit_that_rejects_publishes_is_accepted() {
 #[tokio::test]
 async fn transient_queue_is_refused() {
     let broker = broker(config().with_queue_type(QueueType::Classic)).await;
-    let subscription = Subscription::new("tester", unique("transient")).unwrap();
+    let subscription = subscription("transient");
     management::put(
         &format!("queues/%2f/{}", subscription.source),
         &json!({ "durable": false, "arguments": {} }),
@@ -214,17 +209,11 @@ async fn transient_queue_is_refused() {
 
 #[tokio::test]
 async fn missing_permissions_are_refused() {
-    let user = unique("user");
-    management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "administrator" }));
-    let allow = |read: &str, write: &str| {
-        let permissions = json!({ "configure": ".*", "read": read, "write": write });
-        management::put(&format!("permissions/%2f/{user}"), &permissions);
-    };
-    allow(".*", ".*");
-    let config = config().with_credentials(&user, "p");
+    let user = User::new("administrator", &json!({ "configure": ".*", "read": ".*", "write": ".*" }));
+    let config = config().with_credentials(&user.0, "p");
     let queue = Queue::with(config, "permitted", None).await;
     assert_eq!(check_with_policies(&*queue.broker, &queue.subscription).await, []);
-    allow("^other", "^other");
+    user.allow(&json!({ "configure": ".*", "read": "^other", "write": "^other" }));
     let findings = queue.broker.check(&queue.subscription).await.unwrap();
     assert_eq!(refused(&findings).len(), 3, "{findings:?}");
     match queue.broker.source(&queue.subscription).await.err().unwrap() {
@@ -233,7 +222,6 @@ async fn missing_permissions_are_refused() {
         }
         error => panic!("{error:?}"),
     }
-    management::delete(&format!("users/{user}"));
 }
 
 #[tokio::test]
@@ -273,21 +261,10 @@ async fn missing_or_misconfigured_tier_is_refused_with_a_fix() {
 }
 
 #[tokio::test]
-async fn checking_and_subscribing_declare_nothing() {
-    let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", unique("looking")).unwrap();
-    let _queue = Queue::of(broker.clone(), subscription.clone());
-    for _ in 0..2 {
-        let queues = 2 + subscription.retry.tiers().len();
-        assert_eq!(refused(&broker.check(&subscription).await.unwrap()).len(), queues);
-        assert!(broker.source(&subscription).await.is_err());
-    }
-}
-
-#[tokio::test]
 async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     let queue = Queue::classic("dead").await;
-    let (publisher, sent) = (queue.broker.publisher().await.unwrap(), full_message());
+    let publisher = queue.publisher().await;
+    let sent = full_message();
     send(&*publisher, queue.destination(), sent.clone()).await.unwrap();
     let mut source = queue.source().await;
     let delivery = take_one(&mut source).await;

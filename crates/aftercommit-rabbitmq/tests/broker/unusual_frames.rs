@@ -112,7 +112,7 @@ async fn message_with_nul_in_its_short_strings_can_be_republished() {
     };
     tokio::task::spawn_blocking(move || RawPublisher::connect().publish("", &raw).unwrap()).await.unwrap();
     let original = take_one(&mut source).await;
-    let publisher = queue.broker.publisher().await.unwrap();
+    let publisher = queue.publisher().await;
     send(&*publisher, queue.destination(), Message::clone(&original.message)).await.unwrap();
     let copy = take_one(&mut source).await;
 

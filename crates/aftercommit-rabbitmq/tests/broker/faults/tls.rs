@@ -5,17 +5,20 @@ use std::process::Command;
 
 use aftercommit_core::{BrokerError, Destination, Message, Subscription};
 use aftercommit_rabbitmq::{Config, Sasl, connect};
+use test_servers::services::Certificates;
 use test_servers::services::rabbitmq::{Node, NodeOptions};
-use tokio::task::spawn_blocking;
+use tokio::task::block_in_place;
 
-use crate::support::{ack, send, take_one, text};
+use crate::support::{ack, send, subscription, take_one, text};
 
+/// A folder with the files of [`Certificates`], deleted on drop.
 struct CertificateDir(PathBuf);
 
 impl CertificateDir {
     fn new() -> Self {
         let path = std::env::temp_dir().join(crate::support::unique("tls"));
         std::fs::create_dir(&path).unwrap();
+        Certificates::generate(&path).unwrap();
         Self(path)
     }
 
@@ -31,17 +34,6 @@ impl CertificateDir {
             .expect("openssl");
         assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     }
-
-    /// A key and a certificate signed by the test CA.
-    fn certificate(&self, name: &str, subject: &str) {
-        self.openssl(&format!(
-            "req -newkey rsa:2048 -nodes -keyout {name}.key -out {name}.csr -subj /CN={subject}"
-        ));
-        let sign = format!(
-            "x509 -req -in {name}.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 -out {name}.pem"
-        );
-        self.openssl(&format!("{sign} -extfile san.txt"));
-    }
 }
 
 impl Drop for CertificateDir {
@@ -51,12 +43,6 @@ impl Drop for CertificateDir {
 }
 
 fn start(dir: &CertificateDir, port: u16, management: u16) -> Node {
-    std::fs::write(dir.file("san.txt"), "subjectAltName=DNS:localhost\n").unwrap();
-    dir.openssl(
-        "req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=test-authority",
-    );
-    dir.certificate("server", "localhost");
-    dir.certificate("client", "certified");
     let [ca, certificate, key] = ["ca.pem", "server.pem", "server.key"].map(|name| dir.file(name));
     let config = format!(
         "listeners.ssl.1 = 127.0.0.1:{port}\nssl_options.cacertfile = {ca}\nssl_options.certfile = {certificate}\n\
@@ -81,7 +67,7 @@ fn start(dir: &CertificateDir, port: u16, management: u16) -> Node {
 
 async fn round_trip(config: Config) {
     let broker = connect(crate::support::long_timeouts(config)).await.unwrap();
-    let subscription = Subscription::new("tester", crate::support::unique("tls")).unwrap();
+    let subscription = subscription("tls");
     broker.declare(&subscription).await.unwrap();
     let to = Destination::new("").with_routing_key(&subscription.source);
     // Larger than one TLS record.
@@ -94,17 +80,9 @@ async fn round_trip(config: Config) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_and_client_certificates_are_verified() {
-    let dir = CertificateDir::new();
+    let dir = block_in_place(CertificateDir::new);
     let [port, management] = [(); 2].map(|()| test_servers::ports::reserve().unwrap());
-    let (dir, node) = spawn_blocking({
-        let (port, management) = (port.get(), management.get());
-        move || {
-            let node = start(&dir, port, management);
-            (dir, node)
-        }
-    })
-    .await
-    .unwrap();
+    let node = block_in_place(|| start(&dir, port.get(), management.get()));
     let url = format!("amqps://localhost:{}", port.get());
     let file = |name: &str| Path::new(&dir.file(name)).to_owned();
     let trusting = || Config::new(&url).unwrap().with_authority(file("ca.pem"));
@@ -153,5 +131,5 @@ async fn server_and_client_certificates_are_verified() {
         matches!(error, BrokerError::Config(_)) && error.to_string().contains("missing.pem"),
         "{error:?}"
     );
-    drop(spawn_blocking(move || drop(node)).await);
+    block_in_place(|| drop(node));
 }
