@@ -10,7 +10,6 @@ mod repairs;
 #[cfg(feature = "postgres")]
 mod round_trips;
 mod selections;
-#[cfg(feature = "endpoints")]
 mod status;
 mod webdriver;
 

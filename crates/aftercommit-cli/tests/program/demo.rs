@@ -19,7 +19,6 @@ pub(crate) fn check(output: &Output, seed: u64) {
     assert_eq!(output.err.matches("between commit and acknowledgement").count(), 3, "{}", output.err);
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn demo_needs_no_server_and_a_seed_reproduces_its_crashes() {
     let home = Home::new();
@@ -33,7 +32,6 @@ fn demo_needs_no_server_and_a_seed_reproduces_its_crashes() {
 }
 
 /// Three figures and the duration vary with the number of deliveries in flight at each crash.
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn readme_matches_the_demo_output() {
     let readme = include_str!("../../../../README.md");
@@ -51,7 +49,6 @@ fn readme_matches_the_demo_output() {
     assert_eq!(lines(shown), lines(&printed));
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn confirm_first_loses_orders_and_reports_the_violation() {
     let home = Home::new();
@@ -63,7 +60,6 @@ fn confirm_first_loses_orders_and_reports_the_violation() {
     home.assert_clean();
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn progress_is_reported_while_a_child_process_is_frozen() {
     use rustix::process::{Signal, kill_process};
@@ -91,7 +87,6 @@ fn progress_is_reported_while_a_child_process_is_frozen() {
 }
 
 /// Unhandled messages are still queued, so the run proves nothing about the guarantee.
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn externally_killed_child_is_not_reported_as_a_violation() {
     use rustix::process::Signal;

@@ -1,5 +1,4 @@
 //! `dlq` on sqlqueue, which needs no server.
-#![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use aftercommit::{FailureClass, Message};
 

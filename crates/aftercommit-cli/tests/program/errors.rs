@@ -36,7 +36,6 @@ fn invalid_command_line_exits_with_2() {
     );
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn demo_refuses_file_paths_and_unknown_database_schemes() {
     fails(&["demo", "--broker", "sqlqueue:mine.db"], 2, &["write sqlqueue: without a path"]);
@@ -48,7 +47,7 @@ fn demo_refuses_file_paths_and_unknown_database_schemes() {
     );
 }
 
-#[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
+#[cfg(feature = "rabbitmq")]
 #[test]
 fn unreachable_broker_is_named() {
     let unused = test_servers::ports::reserve().unwrap();
@@ -63,7 +62,7 @@ fn unreachable_broker_is_named() {
     assert_eq!(output.err.matches("Connection refused").count(), 1, "{}", output.all());
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "postgres"))]
+#[cfg(feature = "postgres")]
 #[test]
 fn unreachable_database_is_named() {
     let unused = test_servers::ports::reserve().unwrap();
@@ -75,7 +74,7 @@ fn unreachable_database_is_named() {
     fails(&["migrate", "--database", &database], 3, &expected);
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "postgres"))]
+#[cfg(feature = "postgres")]
 #[test]
 fn refused_database_access_includes_the_reason() {
     let url = test_servers::services::postgres::url().unwrap();
@@ -196,11 +195,9 @@ fn json_flag_prints_an_error_as_one_object() {
     check(&["demo", "--nothing", "--json"], 2, "--nothing");
     check(&["lab", "sqlqueue", "--json"], 2, "<EXPERIMENT>");
     check(&["demo", "--json", "--broker", "nats://u:secret@h"], 2, "\"nats\"");
-    #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
     check(&["lab", "sqlqueue", "consumer-crash", "--json", "--out", "/proc/self"], 3, "/proc/self");
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn unwritable_output_folder_is_detected_before_the_run() {
     let home = Home::new();
@@ -219,7 +216,6 @@ fn unwritable_output_folder_is_detected_before_the_run() {
     home.assert_clean();
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn uncreatable_output_folder_is_detected_before_the_run() {
     let home = Home::new();

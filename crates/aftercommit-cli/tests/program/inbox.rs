@@ -1,5 +1,4 @@
 //! `inbox list`, `show`, `stats` and `prune`.
-#![cfg(feature = "sqlite")]
 
 use serde_json::json;
 

@@ -89,7 +89,6 @@ fn consecutive_signals_count_as_one_on_servers() {
     interrupted_by_all(&[Signal::TERM, Signal::INT, Signal::QUIT]);
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn consecutive_signals_count_as_one_on_files() {
     let home = Home::new();

@@ -72,7 +72,6 @@ fn replay_reaches_only_the_original_consumer() {
     crate::dead_letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
 }
 
-#[cfg(feature = "config")]
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact() {
     let database = crate::database::Database::new();

@@ -1,5 +1,4 @@
 //! `lab BROKER lease-takeover`, with a holder that is stopped by SIGSTOP.
-#![cfg(feature = "sqlite")]
 
 use crate::run::Home;
 
@@ -43,7 +42,6 @@ fn with_postgres(broker: test_servers::Result<String>) -> ([String; 4], crate::d
     (["--broker".to_owned(), broker.unwrap(), "--database".to_owned(), database.url()], database)
 }
 
-#[cfg(feature = "sqlqueue")]
 on!(sqlqueue, (Vec::<String>::new(), ()));
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 on!(rabbitmq, super::with_postgres(test_servers::services::rabbitmq::url()));
@@ -54,7 +52,6 @@ on!(pulsar, super::with_postgres(test_servers::services::pulsar::url()));
 #[cfg(all(feature = "rocketmq", feature = "postgres"))]
 on!(rocketmq, super::with_postgres(test_servers::services::rocketmq::url()));
 
-#[cfg(feature = "sqlqueue")]
 #[test]
 fn counter_experiment_of_another_experiment_is_refused() {
     let home = Home::new();

@@ -2,7 +2,6 @@
 
 use crate::run::Home;
 
-#[cfg(feature = "sqlite")]
 #[test]
 fn migrate_creates_the_sqlite_tables_once() {
     let home = Home::new();
@@ -17,7 +16,6 @@ fn migrate_creates_the_sqlite_tables_once() {
 }
 
 /// In particular, no write-ahead log remains.
-#[cfg(feature = "sqlite")]
 #[test]
 fn migrate_leaves_only_the_database_file() {
     let home = Home::new();
@@ -31,7 +29,6 @@ fn migrate_leaves_only_the_database_file() {
     assert_eq!(files(), ["inventory.db"]);
 }
 
-#[cfg(feature = "sqlite")]
 #[test]
 fn sqlite_url_without_a_plain_file_path_is_refused() {
     let home = Home::new();
@@ -82,7 +79,6 @@ fn printed_sql_leaves_migrate_nothing_to_do_until_the_versions_are_truncated() {
 const FOREIGN: &str = "CREATE TABLE inbox_messages (a text)";
 const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2";
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite", feature = "postgres"))]
 #[test]
 fn incompatible_sqlite_tables_are_reported_with_a_fix() {
     for (before, text, hint) in

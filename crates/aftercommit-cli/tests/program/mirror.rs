@@ -1,7 +1,7 @@
 //! Mirrors of Debezium's topics on Kafka and PostgreSQL, and examples/mirror.
 
-// These share the node of the Kafka tests, which need both features.
-#[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
+// These share the node of the Kafka tests, which need this feature.
+#[cfg(feature = "rabbitmq")]
 mod captures;
 mod debezium;
 mod simulated;

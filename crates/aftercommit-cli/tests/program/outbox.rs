@@ -1,5 +1,4 @@
 //! The `outbox` commands.
-#![cfg(feature = "sqlite")]
 
 use crate::run::{Home, assert_prints};
 use crate::service::sqlite;

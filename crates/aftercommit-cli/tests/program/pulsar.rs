@@ -64,7 +64,6 @@ fn lab_authenticates_with_oauth() {
     assert!(!output.all().contains("hunter2") && !output.all().contains(&node::token()));
 }
 
-#[cfg(feature = "config")]
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact() {
     let database = crate::database::Database::new();

@@ -1,5 +1,4 @@
 //! The `inbox reconcile` command.
-#![cfg(feature = "sqlite")]
 
 use crate::run::{Home, Output, assert_prints};
 use crate::service::sqlite;

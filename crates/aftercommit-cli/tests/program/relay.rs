@@ -1,5 +1,4 @@
 //! The `relay` command.
-#![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,5 +1,4 @@
 //! `lab BROKER relay-crash`, and its counter-experiment.
-#![cfg(feature = "sqlite")]
 
 use serde_json::json;
 
@@ -27,19 +26,16 @@ fn dual_write_loses_one_event(broker: &str, options: &[&str]) {
     home.assert_clean();
 }
 
-#[cfg(feature = "sqlqueue")]
 #[test]
 fn crashes_of_producer_and_relay_lose_no_event() {
     outbox_loses_nothing("sqlqueue", &[]);
 }
 
-#[cfg(feature = "sqlqueue")]
 #[test]
 fn dual_write_loses_an_event() {
     dual_write_loses_one_event("sqlqueue", &[]);
 }
 
-#[cfg(feature = "sqlqueue")]
 #[test]
 fn counter_experiment_of_another_experiment_is_refused() {
     for (experiment, counter) in [("relay-crash", "no-inbox"), ("consumer-crash", "dual-write")] {

@@ -69,7 +69,6 @@ fn missing_name_server_error_names_the_url_setting() {
     assert!(output.err.contains("add nameserver=HOST:9876"), "{}", output.all());
 }
 
-#[cfg(feature = "config")]
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact() {
     // Private, because the config file fixes the names of the topics.

@@ -68,7 +68,6 @@ fn malformed_password_file_is_not_quoted() {
     }
 }
 
-#[cfg(feature = "sqlite")]
 #[test]
 fn statements_can_still_be_logged() {
     let home = Home::new();

@@ -1,5 +1,4 @@
 //! The lab on sqlqueue, which needs no server.
-#![cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 
 use std::collections::BTreeSet;
 use std::fs;

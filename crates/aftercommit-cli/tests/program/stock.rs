@@ -55,7 +55,6 @@ pub(crate) fn stays_exact(broker: &str, database: &str, orders: u32) {
     assert_eq!(query(database, "SELECT CAST(n AS text) FROM stock ORDER BY sku"), expected);
 }
 
-#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn stock_stays_exact_on_sqlqueue_and_sqlite() {
     let home = Home::new();
@@ -63,7 +62,7 @@ fn stock_stays_exact_on_sqlqueue_and_sqlite() {
     stays_exact(&format!("sqlqueue:{queue}?visibility=2"), &format!("sqlite:{database}"), 500);
 }
 
-#[cfg(all(feature = "config", feature = "rabbitmq", feature = "postgres"))]
+#[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact_on_rabbitmq() {
     let servers = crate::servers::Servers::new();

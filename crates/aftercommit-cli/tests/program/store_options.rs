@@ -66,7 +66,6 @@ fn unsupported_channel_binding_is_reported_once() {
     assert_eq!(output.err.matches("no channel binding").count(), 1, "{}", output.err);
 }
 
-#[cfg(feature = "config")]
 #[test]
 fn schema_of_a_config_file_selects_the_tables_in_every_command() {
     use crate::job::Job;

@@ -37,7 +37,6 @@ fn error_names_the_variable() {
     assert!(output.err.contains("--broker: ") && !output.err.contains("AFTERCOMMIT"), "{}", output.all());
 }
 
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn empty_variable_counts_as_unset() {
     let home = Home::new();
@@ -52,7 +51,6 @@ fn empty_variable_counts_as_unset() {
 }
 
 /// SQLite needs a UTF-8 path; a run on servers needs no file.
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn tmpdir_that_is_unusable_is_named() {
     let home = Home::new();
@@ -74,7 +72,6 @@ fn tmpdir_that_is_unusable_is_named() {
 }
 
 /// Special characters in the path must not be read as URL syntax.
-#[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
 fn tmpdir_may_contain_special_characters() {
     let home = Home::new();

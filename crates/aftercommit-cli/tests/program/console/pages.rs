@@ -19,7 +19,7 @@ macro_rules! on_every_database {
                 super::$test(Some(crate::database::Database::new().url()));
             })+
         }
-        #[cfg(all(feature = "endpoints", feature = "mysql"))]
+        #[cfg(feature = "mysql")]
         mod mysql {
             crate::mysql::on_both_servers!($($test: |url| super::super::$test(Some(url.to_owned())),)+);
         }

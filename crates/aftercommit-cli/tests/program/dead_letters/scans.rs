@@ -39,7 +39,6 @@ fn commands_keep_the_order(home: &Home, url: &str) {
     assert_eq!(by_key(received), by_key(ids));
 }
 
-#[cfg(feature = "sqlqueue")]
 #[test]
 fn commands_keep_the_order_on_sqlqueue() {
     let home = Home::new();
