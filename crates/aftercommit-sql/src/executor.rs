@@ -2,6 +2,8 @@
 //!
 //! The SQL still has the tables' placeholders. Without values it may hold several statements, whose rows are concatenated.
 
+use std::time::Duration;
+
 use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -74,6 +76,35 @@ pub(crate) trait Database: Send + Sync {
     /// An executor for a write that may have to wait for a handler, which may itself need a connection.
     async fn writer(&self) -> Result<Box<dyn Executor>, StoreError> {
         self.executor().await
+    }
+}
+
+/// What the dialects' outboxes provide.
+#[async_trait]
+pub(crate) trait OutboxExecutor: Send + Sync {
+    fn database(&self) -> &dyn Database;
+
+    /// Runs one INSERT or UPDATE, and commits it as durably as a claim.
+    async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError>;
+
+    /// Deletes the events that were published more than `age` ago, and before `time`.
+    async fn delete_published(
+        &self,
+        time: Option<OffsetDateTime>,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError>;
+
+    /// Runs one statement of an operator, which returns the events that it changes, and commits it durably.
+    async fn change_events(
+        &self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut db = self.database().executor().await?;
+        let rows = db.write(call, sql, values).await?;
+        db.commit(call, Durability::Full).await.map(|()| rows)
     }
 }
 

@@ -6,28 +6,10 @@ use std::time::Duration;
 
 use aftercommit_core::{Fault, Message, StoreError};
 use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter, Status};
-use async_trait::async_trait;
 
-use crate::executor::{self, Database, Dialect, Durability, Row, Value};
-use crate::outbox_routes::RouteOutbox;
+use crate::executor::{self, Database, Dialect, Durability, OutboxExecutor, Row};
 use crate::outbox_row::{EventRow as _, NamedRow, claimed, entry};
 use crate::syntax::row_limit;
-
-/// An outbox as its operator uses it.
-#[async_trait]
-pub(crate) trait AdminOutbox: RouteOutbox {
-    /// Runs one statement that returns the events which it changes, and commits it durably.
-    async fn change_events(
-        &self,
-        call: &'static str,
-        sql: &str,
-        values: &[Value],
-    ) -> Result<Vec<Row>, StoreError> {
-        let mut db = self.database().executor().await?;
-        let rows = db.write(call, sql, values).await?;
-        db.commit(call, Durability::Full).await.map(|()| rows)
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -200,7 +182,7 @@ pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(OutboxEn
 
 /// Changes and returns a batch.
 pub(crate) async fn change(
-    outbox: &dyn AdminOutbox,
+    outbox: &dyn OutboxExecutor,
     action: Action,
     batch: &Batch,
 ) -> Result<Vec<OutboxEntry>, StoreError> {

@@ -6,31 +6,13 @@ use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_outbox::driver::routes::RouteRecord;
-use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use crate::executor::{Database, Dialect, Row, list};
+use crate::executor::{Dialect, OutboxExecutor, Row, list};
 use crate::syntax::row_limit;
 
 /// Bounds the length of a statement.
 const MAX_IDS: usize = 1000;
-
-/// What the dialects' outboxes provide.
-#[async_trait]
-pub(crate) trait RouteOutbox: Send + Sync {
-    fn database(&self) -> &dyn Database;
-
-    /// Runs one INSERT or UPDATE, and commits it as durably as a claim.
-    async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError>;
-
-    /// Deletes the events that were published more than `age` ago, and before `time`.
-    async fn delete_published(
-        &self,
-        time: Option<OffsetDateTime>,
-        age: Duration,
-        limit: usize,
-    ) -> Result<usize, StoreError>;
-}
 
 /// Returns the route's consumer and source as literals.
 fn key(dialect: &Dialect, route: &Subscription) -> [String; 2] {
@@ -39,7 +21,7 @@ fn key(dialect: &Dialect, route: &Subscription) -> [String; 2] {
 
 /// Applies `set` to those of the events that match `condition`. Each row starts with an event's id.
 async fn update(
-    outbox: &dyn RouteOutbox,
+    outbox: &dyn OutboxExecutor,
     call: &'static str,
     events: &[Row],
     set: &str,
@@ -63,7 +45,7 @@ fn time(call: &str, row: Option<&Row>) -> Result<OffsetDateTime, StoreError> {
     row.and_then(|row| row.time(0)).ok_or_else(invalid)
 }
 
-pub(crate) async fn now(outbox: &dyn RouteOutbox) -> Result<OffsetDateTime, StoreError> {
+pub(crate) async fn now(outbox: &dyn OutboxExecutor) -> Result<OffsetDateTime, StoreError> {
     const CALL: &str = "reading the database's clock";
     let clock = &outbox.database().dialect().clock;
     let sql = format!("SELECT {}", (clock.micros_of)(clock.now));
@@ -71,7 +53,7 @@ pub(crate) async fn now(outbox: &dyn RouteOutbox) -> Result<OffsetDateTime, Stor
 }
 
 pub(crate) async fn read(
-    outbox: &dyn RouteOutbox,
+    outbox: &dyn OutboxExecutor,
     route: &Subscription,
 ) -> Result<Option<RouteRecord>, StoreError> {
     const CALL: &str = "reading a route's last check";
@@ -86,7 +68,7 @@ pub(crate) async fn read(
 }
 
 pub(crate) async fn record_missing(
-    outbox: &dyn RouteOutbox,
+    outbox: &dyn OutboxExecutor,
     route: &Subscription,
     since: Option<OffsetDateTime>,
 ) -> Result<(), StoreError> {
@@ -104,7 +86,7 @@ pub(crate) async fn record_missing(
 }
 
 pub(crate) async fn record_verified(
-    outbox: &dyn RouteOutbox,
+    outbox: &dyn OutboxExecutor,
     route: &Subscription,
     time: OffsetDateTime,
     version: Option<i64>,
@@ -126,7 +108,7 @@ pub(crate) async fn record_verified(
     outbox.write_durably("recording a route's check", &sql).await
 }
 
-pub(crate) async fn revoke_claims(outbox: &dyn RouteOutbox, grace: Duration) -> Result<(), StoreError> {
+pub(crate) async fn revoke_claims(outbox: &dyn OutboxExecutor, grace: Duration) -> Result<(), StoreError> {
     const CALL: &str = "revoking the claims in flight";
     let dialect = outbox.database().dialect();
     let sql = format!(
@@ -148,7 +130,7 @@ pub(crate) async fn revoke_claims(outbox: &dyn RouteOutbox, grace: Duration) -> 
 }
 
 pub(crate) async fn republish(
-    outbox: &dyn RouteOutbox,
+    outbox: &dyn OutboxExecutor,
     published: RangeInclusive<OffsetDateTime>,
     limit: usize,
 ) -> Result<usize, StoreError> {

@@ -1,23 +1,207 @@
 //! Trait methods that are the same in every dialect. They are macros because a foreign trait allows no blanket implementation.
+//!
+//! `async_trait` does not expand a macro inside an `impl`, so a macro that completes one takes the whole block. The names that a
+//! dialect's own methods also need, such as `StoreError`, come from the imports of its module.
 
-/// The methods of `InboxStore` that return the stores and the state that every dialect shares.
-macro_rules! shared_stores {
-    () => {
-        fn shared_state(&self) -> aftercommit_inbox::driver::store::SharedState {
-            self.0.sharing.consumers.clone()
-        }
+pub(super) mod outbox;
 
-        fn failure_store(&self) -> Arc<dyn aftercommit_inbox::driver::failures::FailureStore> {
-            Arc::new($crate::failures::FailureTables::new(Box::new(self.clone())))
-        }
+/// Completes an implementation of `InboxStore`.
+macro_rules! impl_inbox_store {
+    (#[async_trait] impl InboxStore for $inbox:ident { $($own:tt)* }) => {
+        const _: () = {
+            use aftercommit_inbox::driver::control::ConsumerControl;
+            use aftercommit_inbox::driver::dead_letters::FailureAdmin;
+            use aftercommit_inbox::driver::failures::FailureStore;
+            use aftercommit_inbox::driver::store::SharedState;
+            use time::OffsetDateTime;
 
-        fn failure_admin(&self) -> Arc<dyn aftercommit_inbox::driver::dead_letters::FailureAdmin> {
-            Arc::new($crate::failures::admin::Admin(Box::new(self.clone())))
-        }
+            #[async_trait]
+            impl InboxStore for $inbox {
+                $($own)*
 
-        fn consumer_control(&self) -> Arc<dyn aftercommit_inbox::driver::control::ConsumerControl> {
-            Arc::new($crate::control::ControlTables(Box::new(self.clone())))
+                async fn apply_migrations(&self) -> Result<(), StoreError> {
+                    self.migrate().await
+                }
+
+                fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<Fault> {
+                    $crate::fault::classify_chain(error, fault::of_returned)
+                }
+
+                fn shared_state(&self) -> SharedState {
+                    self.0.sharing.consumers.clone()
+                }
+
+                fn failure_store(&self) -> Arc<dyn FailureStore> {
+                    Arc::new($crate::failures::FailureTables::new(Box::new(self.clone())))
+                }
+
+                fn failure_admin(&self) -> Arc<dyn FailureAdmin> {
+                    Arc::new($crate::failures::admin::Admin(Box::new(self.clone())))
+                }
+
+                fn consumer_control(&self) -> Arc<dyn ConsumerControl> {
+                    Arc::new($crate::control::ControlTables(Box::new(self.clone())))
+                }
+
+                async fn pruned_through(
+                    &self,
+                    consumer: &ConsumerName,
+                ) -> Result<Option<OffsetDateTime>, StoreError> {
+                    $crate::retention::pruned_through(self, consumer).await
+                }
+            }
+        };
+    };
+}
+
+/// Completes an implementation of `RetentionStore`.
+macro_rules! impl_retention_store {
+    (#[async_trait] impl RetentionStore for $inbox:ident { $($own:tt)* }) => {
+        const _: () = {
+            use aftercommit_core::ConsumerName;
+            use aftercommit_inbox::driver::retention::{ProgressReport, Recorded, SourceProgress};
+            use $crate::progress;
+
+            #[async_trait]
+            impl RetentionStore for $inbox {
+                $($own)*
+
+                async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+                    progress::record(self, report).await
+                }
+
+                async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+                    progress::sources(self, consumer.as_str()).await
+                }
+
+                async fn forget_progress(
+                    &self,
+                    consumer: &ConsumerName,
+                    broker: &str,
+                    source: &str,
+                ) -> Result<(), StoreError> {
+                    progress::forget(self, consumer, broker, source).await
+                }
+            }
+        };
+    };
+}
+
+/// Completes an implementation of `LeaseStore`.
+macro_rules! impl_lease_store {
+    (#[async_trait] impl LeaseStore for $inbox:ident { $($own:tt)* }) => {
+        #[async_trait]
+        impl LeaseStore for $inbox {
+            $($own)*
+
+            async fn verify_records(
+                &self,
+                session: &mut Self::Session,
+                keys: &[&LeaseKey],
+            ) -> Result<Vec<bool>, StoreError> {
+                $crate::verifying::verify(session, keys).await
+            }
+
+            async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
+                $crate::verifying::sync_records(session).await
+            }
+
+            async fn replace_token(
+                &self,
+                session: &mut Self::Session,
+                key: &LeaseKey,
+                token: &str,
+                duration: Duration,
+            ) -> Result<(), StoreError> {
+                $crate::verifying::replace_token(session, key, token, duration).await
+            }
         }
+    };
+}
+
+/// Completes an implementation of `Session`, and implements `Debug`.
+macro_rules! impl_session {
+    (#[async_trait] impl Session for $session:ident { $($own:tt)* }) => {
+        const _: () = {
+            use aftercommit_inbox::driver::Failures;
+            use aftercommit_inbox::driver::failures::FailureSession;
+            use aftercommit_inbox::driver::store::Counters;
+
+            #[async_trait]
+            impl Session for $session {
+                $($own)*
+
+                fn connection(&mut self) -> &mut Self::Connection {
+                    if self.phase == Phase::Proved {
+                        self.phase = Phase::Open;
+                    }
+                    self.conn()
+                }
+
+                async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+                    counters::read(self, consumer, id).await
+                }
+
+                async fn record_failure(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    id: &MessageId,
+                    error: &str,
+                ) -> Result<Failures, StoreError> {
+                    counters::record_failure(self, consumer, id, error).await
+                }
+
+                async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+                    counters::forget_starts(self, consumer, &[id]).await
+                }
+
+                async fn record_first_starts(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    ids: &[&MessageId],
+                ) -> Result<Vec<bool>, StoreError> {
+                    counters::record_first_starts(self, consumer, ids).await
+                }
+
+                async fn forget_starts_of(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    ids: &[&MessageId],
+                ) -> Result<(), StoreError> {
+                    counters::forget_starts(self, consumer, ids).await
+                }
+
+                async fn record_dead_letter(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    id: &MessageId,
+                ) -> Result<(), StoreError> {
+                    counters::record_dead_letter(self, consumer, id).await
+                }
+
+                async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+                    counters::forget(self, consumer, &[id]).await
+                }
+
+                async fn forget_attempts_of(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    ids: &[&MessageId],
+                ) -> Result<(), StoreError> {
+                    counters::forget(self, consumer, ids).await
+                }
+
+                fn failures(&mut self) -> &mut dyn FailureSession {
+                    self
+                }
+            }
+
+            impl std::fmt::Debug for $session {
+                fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                    f.debug_struct(stringify!($session)).field("phase", &self.phase).finish_non_exhaustive()
+                }
+            }
+        };
     };
 }
 
@@ -102,79 +286,7 @@ macro_rules! impl_inbox_admin {
     };
 }
 
-/// Implements `OutboxAdmin` for an `AdminOutbox`.
-macro_rules! impl_outbox_admin {
-    ($outbox:ty) => {
-        const _: () = {
-            use aftercommit_core::Message;
-            use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter};
-            use $crate::outbox_admin::{self, Action, scheduled};
-
-            #[async_trait::async_trait]
-            impl aftercommit_outbox::OutboxAdmin for $outbox {
-                async fn list(
-                    &self,
-                    filter: &OutboxFilter,
-                    limit: usize,
-                ) -> Result<Vec<OutboxEntry>, StoreError> {
-                    outbox_admin::list(self.database(), filter, limit).await
-                }
-
-                async fn list_newest(
-                    &self,
-                    filter: &OutboxFilter,
-                    before: Option<i64>,
-                    limit: usize,
-                ) -> Result<Vec<OutboxEntry>, StoreError> {
-                    outbox_admin::list_newest(self.database(), filter, before, limit).await
-                }
-
-                async fn list_scheduled(
-                    &self,
-                    filter: &OutboxFilter,
-                    limit: usize,
-                ) -> Result<Vec<OutboxEntry>, StoreError> {
-                    scheduled::list(self.database(), filter, limit).await
-                }
-
-                async fn show_scheduled(&self, id: &str) -> Result<Option<Message>, StoreError> {
-                    scheduled::show(self.database(), id).await
-                }
-
-                async fn make_scheduled_due(&self, id: &str) -> Result<(), StoreError> {
-                    scheduled::make_due(self, id).await
-                }
-
-                async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-                    scheduled::cancel(self, batch).await
-                }
-
-                async fn scheduled_stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
-                    scheduled::stats(self.database(), filter).await
-                }
-
-                async fn show(&self, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError> {
-                    outbox_admin::show(self.database(), id).await
-                }
-
-                async fn retry(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-                    outbox_admin::change(self, Action::Retry, batch).await
-                }
-
-                async fn discard(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-                    outbox_admin::change(self, Action::Discard, batch).await
-                }
-
-                async fn discard_pending(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
-                    outbox_admin::change(self, Action::DiscardPending, batch).await
-                }
-
-                async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
-                    outbox_admin::stats(self.database(), filter).await
-                }
-            }
-        };
-    };
-}
-
-pub(super) use {impl_failure_session, impl_inbox_admin, impl_outbox_admin, shared_stores};
+pub(super) use {
+    impl_failure_session, impl_inbox_admin, impl_inbox_store, impl_lease_store, impl_retention_store,
+    impl_session,
+};

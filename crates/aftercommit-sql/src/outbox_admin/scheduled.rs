@@ -3,8 +3,8 @@
 use aftercommit_core::{Message, StoreError};
 use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter, Status};
 
-use super::{AdminOutbox, MESSAGE, age, columns, decode, groups};
-use crate::executor::{self, Database, Dialect, Durability, Row, Value};
+use super::{MESSAGE, age, columns, decode, groups};
+use crate::executor::{self, Database, Dialect, Durability, OutboxExecutor, Row, Value};
 use crate::outbox_row::{claimed, entry};
 use crate::syntax::row_limit;
 
@@ -55,7 +55,7 @@ pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<Message>,
     Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
 }
 
-pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), StoreError> {
+pub(crate) async fn make_due(outbox: &dyn OutboxExecutor, id: &str) -> Result<(), StoreError> {
     let now = outbox.database().dialect().clock.now;
     let sql =
         format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
@@ -63,7 +63,10 @@ pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), S
 }
 
 /// Waits for a locked event instead of skipping it, because a relay may lock more events than it moves.
-pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
+pub(crate) async fn cancel(
+    outbox: &dyn OutboxExecutor,
+    batch: &Batch,
+) -> Result<Vec<OutboxEntry>, StoreError> {
     let db = outbox.database();
     let dialect = outbox.database().dialect();
     let rows = if batch.dry_run {

@@ -57,10 +57,3 @@ impl Shared {
         )
     }
 }
-
-impl std::fmt::Debug for MySqlInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Omits the pool, whose connect options contain the password.
-        f.debug_struct("MySqlInbox").field("options", &self.0.options).finish_non_exhaustive()
-    }
-}

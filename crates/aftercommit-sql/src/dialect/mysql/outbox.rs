@@ -7,17 +7,12 @@ mod claim;
 mod replication;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
-use aftercommit_core::handling::is_rebuilding;
-use aftercommit_core::{StoreError, Subscription};
-use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::driver::routes::RouteRecord;
-use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
-use aftercommit_outbox::{Cancellation, Event, OutboxStore};
+use aftercommit_core::StoreError;
+use aftercommit_outbox::OutboxStore;
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, WakeHandle};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::mysql::{MySqlConnection, MySqlPool, MySqlRow};
@@ -28,17 +23,15 @@ use super::executor::WRITER_LOCK;
 use super::inbox::MySqlInbox;
 use super::options::MySqlOutboxOptions;
 use super::syntax::{DIALECT, NO_OP, NOW, text};
-use crate::dialect::forwarding::impl_outbox_admin;
-use crate::executor::{Database, Durability, Executor as _, list, or_null};
-use crate::outbox_admin::AdminOutbox;
+use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::executor::{Database, Durability, Executor as _, OutboxExecutor, list, or_null};
 use crate::outbox_claim::{self, Cursor, ScanHint};
-use crate::outbox_routes::RouteOutbox;
+use crate::outbox_poll;
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::syntax::row_limit;
-use crate::{outbox_backlog, outbox_poll, outbox_routes};
 use replication::WaitingCommits;
 
 /// Unpublished and due, with no lease or an expired one.
@@ -163,182 +156,73 @@ impl MySqlOutbox {
     }
 }
 
-impl aftercommit_inbox::driver::store::IntoInbox for MySqlOutbox {
-    type Inbox = MySqlInbox;
+impl_outbox_store!(
+    #[async_trait]
+    impl OutboxStore for MySqlOutbox {
+        type Connection = MySqlConnection;
 
-    fn into_inbox(self) -> MySqlInbox {
-        self.inbox
-    }
-}
-
-#[async_trait]
-impl OutboxStore for MySqlOutbox {
-    type Connection = MySqlConnection;
-
-    fn product(&self) -> &'static str {
-        self.inbox.product()
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        check::run(&self.inbox).await
-    }
-
-    async fn append(&self, db: &mut MySqlConnection, events: &[Event]) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
+        async fn check(&self) -> Result<(), StoreError> {
+            check::run(&self.inbox).await
         }
-        events.iter().for_each(Event::warn_if_keyless);
-        self.append_events(db, events).await
-    }
 
-    async fn schedule(
-        &self,
-        db: &mut MySqlConnection,
-        events: &[Event],
-        not_before: SystemTime,
-    ) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
+        async fn forward_wake_ups(&self, relay: WakeHandle) {
+            self.inbox.0.sharing.forward_wake_ups(&relay).await;
         }
-        self.schedule_events(db, events, not_before).await
-    }
 
-    async fn cancel(&self, db: &mut MySqlConnection, id: &str) -> Result<Cancellation, StoreError> {
-        if is_rebuilding() {
-            return Ok(Cancellation::NotFound);
+        async fn claim(
+            &self,
+            token: &Token,
+            lease: Duration,
+            wanted: &ClaimRequest<'_>,
+        ) -> Result<Vec<Claimed>, StoreError> {
+            let lock = format!("get_lock({}, 0)", self.inbox.0.lock_name(WRITER_LOCK));
+            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &lock, wanted).await? {
+                return Ok(Vec::new());
+            }
+            outbox_claim::claim(self, token, lease, wanted).await
         }
-        self.cancel_event(db, id).await
-    }
 
-    fn wake_relays(&self) {
-        self.inbox.wake_relays();
-    }
-
-    async fn forward_wake_ups(&self, relay: WakeHandle) {
-        self.inbox.0.sharing.forward_wake_ups(&relay).await;
-    }
-
-    async fn claim(
-        &self,
-        token: &Token,
-        lease: Duration,
-        wanted: &ClaimRequest<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        let lock = format!("get_lock({}, 0)", self.inbox.0.lock_name(WRITER_LOCK));
-        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &lock, wanted).await? {
-            return Ok(Vec::new());
+        async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
+            let set = format!("locked_until = {}", DIALECT.clock.after(lease));
+            self.update_held("renewing event leases", token, &[(set, ids)]).await
         }
-        outbox_claim::claim(self, token, lease, wanted).await
-    }
 
-    async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        let set = format!("locked_until = {}", DIALECT.clock.after(lease));
-        self.update_held("renewing event leases", token, &[(set, ids)]).await
-    }
-
-    async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        let set = format!(
-            "status = 'published', published_at = {NOW}, claim_token = NULL, locked_until = NULL, last_error = NULL"
-        );
-        self.update_held("marking events as published", token, &[(set, ids)]).await
-    }
-
-    async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        let mut is_due = false;
-        for event in events {
-            let update = UnsentUpdate::new(event);
-            is_due |= update.is_due();
-            let delay = Duration::try_from_secs_f64(update.after).unwrap_or(Duration::MAX);
+        async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
             let set = format!(
-                "status = '{}', attempts = least(attempts, 2147483646) + {}, last_error = coalesce({}, last_error), \
-                 next_attempt_at = {}, claim_token = NULL, locked_until = NULL",
-                if update.is_final { "failed" } else { "pending" },
-                u8::from(update.counts),
-                or_null(update.error.as_deref().map(text)),
-                if delay.is_zero() { "next_attempt_at".to_owned() } else { DIALECT.clock.after(delay) },
+                "status = 'published', published_at = {NOW}, claim_token = NULL, locked_until = NULL, last_error = NULL"
             );
-            groups.entry(set).or_default().push(event.id.as_str());
+            self.update_held("marking events as published", token, &[(set, ids)]).await
         }
-        let changes = Vec::from_iter(groups.iter().map(|(set, ids)| (set.clone(), ids.as_slice())));
-        let released = self.update_held("releasing unpublished events", token, &changes).await;
-        if is_due {
-            self.scan_hint.reset();
+
+        async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
+            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            let mut is_due = false;
+            for event in events {
+                let update = UnsentUpdate::new(event);
+                is_due |= update.is_due();
+                let delay = Duration::try_from_secs_f64(update.after).unwrap_or(Duration::MAX);
+                let set = format!(
+                    "status = '{}', attempts = least(attempts, 2147483646) + {}, last_error = coalesce({}, last_error), \
+                     next_attempt_at = {}, claim_token = NULL, locked_until = NULL",
+                    if update.is_final { "failed" } else { "pending" },
+                    u8::from(update.counts),
+                    or_null(update.error.as_deref().map(text)),
+                    if delay.is_zero() { "next_attempt_at".to_owned() } else { DIALECT.clock.after(delay) },
+                );
+                groups.entry(set).or_default().push(event.id.as_str());
+            }
+            let changes = Vec::from_iter(groups.iter().map(|(set, ids)| (set.clone(), ids.as_slice())));
+            let released = self.update_held("releasing unpublished events", token, &changes).await;
+            if is_due {
+                self.scan_hint.reset();
+            }
+            released
         }
-        released
     }
-
-    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        self.delete_published(None, age, limit).await
-    }
-
-    /// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
-    /// longest delays have been retried most, so a sample of them gives the oldest age.
-    async fn backlog(&self) -> Result<Backlog, StoreError> {
-        outbox_backlog::read(&self.inbox).await
-    }
-
-    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
-        crate::facts::last_relay(&self.inbox).await
-    }
-
-    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
-        crate::facts::running_relays(&self.inbox).await
-    }
-
-    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-        crate::facts::record_relay(&self.inbox, heartbeat).await
-    }
-
-    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
-        outbox_routes::now(self).await
-    }
-
-    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
-        outbox_routes::read(self, route).await
-    }
-
-    async fn record_missing(
-        &self,
-        route: &Subscription,
-        since: Option<OffsetDateTime>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_missing(self, route, since).await
-    }
-
-    async fn record_verified(
-        &self,
-        route: &Subscription,
-        time: OffsetDateTime,
-        version: Option<i64>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_verified(self, route, time, version).await
-    }
-
-    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
-        outbox_routes::revoke_claims(self, grace).await
-    }
-
-    async fn republish(
-        &self,
-        published: RangeInclusive<OffsetDateTime>,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        outbox_routes::republish(self, published, limit).await
-    }
-
-    async fn prune_before(
-        &self,
-        time: OffsetDateTime,
-        age: Duration,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        self.delete_published(Some(time), age, limit).await
-    }
-}
+);
 
 #[async_trait]
-impl RouteOutbox for MySqlOutbox {
+impl OutboxExecutor for MySqlOutbox {
     fn database(&self) -> &dyn Database {
         &self.inbox
     }
@@ -371,14 +255,7 @@ impl RouteOutbox for MySqlOutbox {
 }
 
 impl_outbox_admin!(MySqlOutbox);
-
-impl AdminOutbox for MySqlOutbox {}
-
-impl std::fmt::Debug for MySqlOutbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MySqlOutbox").field("options", &self.inbox.0.options).finish_non_exhaustive()
-    }
-}
+impl_handles!(MySqlInbox, MySqlOutbox);
 
 impl EventRow for MySqlRow {
     fn bytes(&self, column: &str) -> Result<Option<Vec<u8>>, sqlx::Error> {

@@ -2,9 +2,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
-use aftercommit_inbox::driver::{Failures, Session};
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::store::NextClaim;
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
 use sqlx::pool::PoolConnection;
@@ -17,6 +16,7 @@ use super::inbox::Shared;
 use super::plain::Plain;
 use super::syntax::DIALECT;
 use crate::counters;
+use crate::dialect::forwarding::impl_session;
 use crate::server::session_expiry;
 use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 use crate::sharing::turns::Turn;
@@ -110,195 +110,140 @@ impl NestingChecks for MySqlSession {
     }
 }
 
-#[async_trait]
-impl Session for MySqlSession {
-    type Connection = MySqlConnection;
+impl_session!(
+    #[async_trait]
+    impl Session for MySqlSession {
+        type Connection = MySqlConnection;
 
-    async fn begin(&mut self) -> Result<(), StoreError> {
-        self.start(None).await.map(drop)
-    }
-
-    async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
-        let transaction = self.current(&[Phase::Open], "claim")?;
-        self.claim_after(Vec::new(), transaction, Some((consumer, ids)), None).await
-    }
-
-    /// A batch keeps the usual lock timeout: MySQL's is whole seconds, and InnoDB detects a deadlock at once.
-    async fn begin_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        if let Some((_, affected)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
-            return self.read_claims(consumer, ids, affected).await;
+        async fn begin(&mut self) -> Result<(), StoreError> {
+            self.start(None).await.map(drop)
         }
-        if let Some(conn) = &mut self.conn {
-            conn.close_on_drop();
+
+        async fn claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            let transaction = self.current(&[Phase::Open], "claim")?;
+            self.claim_after(Vec::new(), transaction, Some((consumer, ids)), None).await
         }
-        self.start(Some((consumer, ids))).await.map_err(fault::claim_error)
-    }
 
-    fn before_handler(&mut self, id: &MessageId) {
-        self.plain.running = self.shared.options.is_plain.then(|| id.clone());
-    }
-
-    async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        self.finish_running().await
-    }
-
-    fn connection(&mut self) -> &mut MySqlConnection {
-        if self.phase == Phase::Proved {
-            self.phase = Phase::Open;
+        /// A batch keeps the usual lock timeout: MySQL's is whole seconds, and InnoDB detects a deadlock at once.
+        async fn begin_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            if let Some((_, affected)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+                return self.read_claims(consumer, ids, affected).await;
+            }
+            if let Some(conn) = &mut self.conn {
+                conn.close_on_drop();
+            }
+            self.start(Some((consumer, ids))).await.map_err(fault::claim_error)
         }
-        self.conn()
-    }
 
-    async fn savepoint(&mut self) -> Result<(), StoreError> {
-        self.current(&[Phase::Open], "savepoint")?;
-        let response =
-            with_timeout(self.start_call(), MySqlTransactionManager::begin(self.conn(), None)).await;
-        self.finish_call("savepoint", response, Phase::Open)
-    }
-
-    async fn release(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "release")?;
-        self.expect_innermost_savepoint()?;
-        let response = with_timeout(self.start_call(), MySqlTransactionManager::commit(self.conn())).await;
-        self.finish_call("release", response, Phase::Open)
-    }
-
-    async fn rollback_to(&mut self) -> Result<(), StoreError> {
-        const CALL: &str = "rollback to the savepoint";
-        self.phase.expect(&[Phase::Open, Phase::Failed], CALL)?;
-        self.expect_savepoint()?;
-        let response = with_timeout(self.start_call(), roll_back_to_savepoint::<MySql>(self.conn())).await;
-        self.finish_call(CALL, response, Phase::Open)
-    }
-
-    async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.delete_claims(consumer, ids).await
-    }
-
-    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.run_proof(consumer, ids).await
-    }
-
-    async fn commit(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Proved], "commit")?;
-        self.commit_after(Vec::new(), None, None).await
-    }
-
-    async fn prove_and_commit(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        self.finish(consumer, ids, &mut || None).await
-    }
-
-    async fn commit_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-        next: &mut NextClaim<'_>,
-    ) -> Result<bool, StoreError> {
-        self.finish(consumer, ids, next).await.map(|()| self.claimed_ahead.is_some())
-    }
-
-    async fn rollback(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
-        self.roll_back().await
-    }
-
-    fn had_conflict(&self) -> bool {
-        self.had_conflict
-    }
-
-    async fn has_records(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        let found = self.script("looking up inbox records", &DIALECT.select_recorded(consumer, ids)).await?;
-        if !found.is_empty() {
-            self.confirm_duplicate().await?;
+        fn before_handler(&mut self, id: &MessageId) {
+            self.plain.running = self.shared.options.is_plain.then(|| id.clone());
         }
-        Ok(claim_results(ids, found.iter().map(|row| row.string(0)).collect()))
-    }
 
-    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
-        counters::read(self, consumer, id).await
-    }
-
-    async fn record_failure(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-        error: &str,
-    ) -> Result<Failures, StoreError> {
-        counters::record_failure(self, consumer, id, error).await
-    }
-
-    async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        let starts = counters::record_start(self, consumer, id).await?;
-        if starts == 0 {
-            self.confirm_duplicate().await?;
+        async fn between_handlers(&mut self) -> Result<(), StoreError> {
+            self.finish_running().await
         }
-        Ok(starts)
-    }
 
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, &[id]).await
-    }
+        async fn savepoint(&mut self) -> Result<(), StoreError> {
+            self.current(&[Phase::Open], "savepoint")?;
+            let response =
+                with_timeout(self.start_call(), MySqlTransactionManager::begin(self.conn(), None)).await;
+            self.finish_call("savepoint", response, Phase::Open)
+        }
 
-    async fn record_first_starts(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        counters::record_first_starts(self, consumer, ids).await
-    }
+        async fn release(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "release")?;
+            self.expect_innermost_savepoint()?;
+            let response =
+                with_timeout(self.start_call(), MySqlTransactionManager::commit(self.conn())).await;
+            self.finish_call("release", response, Phase::Open)
+        }
 
-    async fn forget_starts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
-    }
+        async fn rollback_to(&mut self) -> Result<(), StoreError> {
+            const CALL: &str = "rollback to the savepoint";
+            self.phase.expect(&[Phase::Open, Phase::Failed], CALL)?;
+            self.expect_savepoint()?;
+            let response =
+                with_timeout(self.start_call(), roll_back_to_savepoint::<MySql>(self.conn())).await;
+            self.finish_call(CALL, response, Phase::Open)
+        }
 
-    async fn record_dead_letter(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-    ) -> Result<(), StoreError> {
-        counters::record_dead_letter(self, consumer, id).await
-    }
+        async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.delete_claims(consumer, ids).await
+        }
 
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget(self, consumer, &[id]).await
-    }
+        async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.run_proof(consumer, ids).await
+        }
 
-    async fn forget_attempts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget(self, consumer, ids).await
-    }
+        async fn commit(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Proved], "commit")?;
+            self.commit_after(Vec::new(), None, None).await
+        }
 
-    fn expires_at(&self) -> Option<Instant> {
-        self.expires_at
-    }
+        async fn prove_and_commit(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<(), StoreError> {
+            self.finish(consumer, ids, &mut || None).await
+        }
 
-    fn failures(&mut self) -> &mut dyn FailureSession {
-        self
-    }
+        async fn commit_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+            next: &mut NextClaim<'_>,
+        ) -> Result<bool, StoreError> {
+            self.finish(consumer, ids, next).await.map(|()| self.claimed_ahead.is_some())
+        }
 
-    fn discard(mut self) {
-        self.detach();
+        async fn rollback(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
+            self.roll_back().await
+        }
+
+        fn had_conflict(&self) -> bool {
+            self.had_conflict
+        }
+
+        async fn has_records(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            let found =
+                self.script("looking up inbox records", &DIALECT.select_recorded(consumer, ids)).await?;
+            if !found.is_empty() {
+                self.confirm_duplicate().await?;
+            }
+            Ok(claim_results(ids, found.iter().map(|row| row.string(0)).collect()))
+        }
+
+        async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
+            let starts = counters::record_start(self, consumer, id).await?;
+            if starts == 0 {
+                self.confirm_duplicate().await?;
+            }
+            Ok(starts)
+        }
+
+        fn expires_at(&self) -> Option<Instant> {
+            self.expires_at
+        }
+
+        fn discard(mut self) {
+            self.detach();
+        }
     }
-}
+);
 
 impl Drop for MySqlSession {
     fn drop(&mut self) {
@@ -309,11 +254,5 @@ impl Drop for MySqlSession {
             // sqlx does not notice the end of a handler's transaction. This resets its depth.
             MySqlTransactionManager::start_rollback(conn);
         }
-    }
-}
-
-impl std::fmt::Debug for MySqlSession {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MySqlSession").field("phase", &self.phase).finish_non_exhaustive()
     }
 }

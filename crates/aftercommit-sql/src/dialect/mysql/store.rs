@@ -1,6 +1,6 @@
 //! Opening and migrating an inbox, and its `InboxStore`.
 
-use std::error::Error;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,6 @@ use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions, MySqlSslMode};
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
-use time::OffsetDateTime;
 
 use super::inbox::{MySqlInbox, Shared};
 use super::options::MySqlInboxOptions;
@@ -20,9 +19,8 @@ use super::session::MySqlSession;
 use super::statements::{ROLLBACK, Statements};
 use super::syntax::text;
 use super::{access, check, fault, migrate};
-use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
+use crate::dialect::forwarding::{impl_inbox_admin, impl_inbox_store};
 use crate::executor::Database as _;
-use crate::fault::classify_chain;
 use crate::names::{Name, Tables, backquoted};
 use crate::server;
 use crate::sharing::Sharing;
@@ -267,56 +265,38 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
 
 impl_inbox_admin!(MySqlInbox, access::check, check::diagnose);
 
-impl aftercommit_outbox::driver::HasOutbox for MySqlInbox {
-    type Outbox = MySqlOutbox;
+impl_inbox_store!(
+    #[async_trait]
+    impl InboxStore for MySqlInbox {
+        type Connection = MySqlConnection;
+        type Session = MySqlSession;
 
-    fn outbox(&self) -> MySqlOutbox {
-        self.outbox()
+        fn product(&self) -> &'static str {
+            "mysql"
+        }
+
+        fn max_sessions(&self) -> usize {
+            server::max_sessions(&self.0.pool)
+        }
+
+        async fn check(&self) -> Result<(), StoreError> {
+            check::run(self).await
+        }
+
+        async fn open(&self) -> Result<MySqlSession, StoreError> {
+            Ok(MySqlSession::new(self.acquire().await?, Arc::clone(&self.0)))
+        }
+
+        fn wake_relays(&self) {
+            self.0.sharing.wake_relays();
+        }
+
+        async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+            let sql = format!(
+                "SELECT 1 FROM {{messages}} WHERE consumer_name = {} LIMIT 1",
+                text(consumer.as_str())
+            );
+            Ok(self.select("reading the inbox", &sql, &[]).await?.is_empty())
+        }
     }
-}
-
-#[async_trait]
-impl InboxStore for MySqlInbox {
-    type Connection = MySqlConnection;
-    type Session = MySqlSession;
-
-    fn product(&self) -> &'static str {
-        "mysql"
-    }
-
-    fn max_sessions(&self) -> usize {
-        server::max_sessions(&self.0.pool)
-    }
-
-    async fn apply_migrations(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        check::run(self).await
-    }
-
-    async fn open(&self) -> Result<MySqlSession, StoreError> {
-        Ok(MySqlSession::new(self.acquire().await?, Arc::clone(&self.0)))
-    }
-
-    fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_returned)
-    }
-
-    shared_stores!();
-
-    fn wake_relays(&self) {
-        self.0.sharing.wake_relays();
-    }
-
-    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        let sql =
-            format!("SELECT 1 FROM {{messages}} WHERE consumer_name = {} LIMIT 1", text(consumer.as_str()));
-        Ok(self.select("reading the inbox", &sql, &[]).await?.is_empty())
-    }
-
-    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        crate::retention::pruned_through(self, consumer).await
-    }
-}
+);

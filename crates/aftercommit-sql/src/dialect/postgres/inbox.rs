@@ -66,10 +66,3 @@ impl PgInbox {
         })
     }
 }
-
-impl std::fmt::Debug for PgInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Omits the pool, whose connect options contain the password.
-        f.debug_struct("PgInbox").field("options", &self.0.options).finish_non_exhaustive()
-    }
-}

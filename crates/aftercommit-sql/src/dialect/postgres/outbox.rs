@@ -10,18 +10,13 @@ mod replication;
 mod row;
 pub(super) mod statements;
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
-use aftercommit_core::handling::{is_rebuilding, record_append};
-use aftercommit_core::{Fault, StoreError, Subscription};
-use aftercommit_inbox::InboxStore;
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::driver::control::facts::Side;
-use aftercommit_outbox::driver::routes::RouteRecord;
-use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
-use aftercommit_outbox::{Cancellation, Event, OutboxStore};
+use aftercommit_outbox::OutboxStore;
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, WakeHandle};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
@@ -31,15 +26,12 @@ use time::OffsetDateTime;
 use super::inbox::PgInbox;
 use super::options::PgOutboxOptions;
 use super::{fault, standalone};
-use crate::dialect::forwarding::impl_outbox_admin;
-use crate::executor::{Database, Row, Value, bind};
-use crate::outbox_admin::AdminOutbox;
+use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::executor::{Database, OutboxExecutor, Row, Value, bind};
 use crate::outbox_claim::{self, Cursor, ScanHint};
-use crate::outbox_routes::RouteOutbox;
+use crate::outbox_poll;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
-use crate::{outbox_backlog, outbox_poll, outbox_routes};
-use append::Producer;
 use heads::Heads;
 use prune_hint::PruneHint;
 use replication::UnconfirmedCommits;
@@ -185,191 +177,83 @@ fn first<T>(
     response.map_err(|source| fault::error(Fault::Unavailable, call, source))
 }
 
-impl aftercommit_inbox::driver::store::IntoInbox for PgOutbox {
-    type Inbox = PgInbox;
+impl_outbox_store!(
+    #[async_trait]
+    impl OutboxStore for PgOutbox {
+        type Connection = PgConnection;
 
-    fn into_inbox(self) -> PgInbox {
-        self.inbox
-    }
-}
-
-#[async_trait]
-impl OutboxStore for PgOutbox {
-    type Connection = PgConnection;
-
-    fn product(&self) -> &'static str {
-        self.inbox.product()
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.inbox.check_worker(Side::Outbox).await
-    }
-
-    async fn append(&self, db: &mut PgConnection, events: &[Event]) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
+        async fn check(&self) -> Result<(), StoreError> {
+            self.inbox.check_worker(Side::Outbox).await
         }
-        events.iter().for_each(Event::warn_if_keyless);
-        record_append();
-        Producer::new(&self.inbox, db).await?.append(events).await
-    }
 
-    async fn schedule(
-        &self,
-        db: &mut PgConnection,
-        events: &[Event],
-        not_before: SystemTime,
-    ) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
+        async fn forward_wake_ups(&self, relay: WakeHandle) {
+            let listen = async {
+                // The relay's check has found the tables.
+                if let Ok(installed) = self.inbox.installation().await {
+                    self.inbox.notifier(&installed).listen(self.pool(), &|_| relay.wake()).await;
+                }
+            };
+            futures_util::future::join(self.inbox.sharing().forward_wake_ups(&relay), listen).await;
         }
-        Producer::new(&self.inbox, db).await?.schedule(events, not_before).await
-    }
 
-    async fn cancel(&self, db: &mut PgConnection, id: &str) -> Result<Cancellation, StoreError> {
-        if is_rebuilding() {
-            return Ok(Cancellation::NotFound);
-        }
-        Producer::new(&self.inbox, db).await?.cancel(id).await
-    }
-
-    fn wake_relays(&self) {
-        self.inbox.wake_relays();
-    }
-
-    async fn forward_wake_ups(&self, relay: WakeHandle) {
-        let listen = async {
-            // The relay's check has found the tables.
-            if let Ok(installed) = self.inbox.installation().await {
-                self.inbox.notifier(&installed).listen(self.pool(), &|_| relay.wake()).await;
+        async fn claim(
+            &self,
+            token: &Token,
+            lease: Duration,
+            wanted: &ClaimRequest<'_>,
+        ) -> Result<Vec<Claimed>, StoreError> {
+            let installed = self.inbox.installation().await?;
+            let lock = &installed.outbox.scheduler_lock;
+            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, lock, wanted).await? {
+                return Ok(Vec::new());
             }
-        };
-        futures_util::future::join(self.inbox.sharing().forward_wake_ups(&relay), listen).await;
-    }
-
-    async fn claim(
-        &self,
-        token: &Token,
-        lease: Duration,
-        wanted: &ClaimRequest<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        let installed = self.inbox.installation().await?;
-        let lock = &installed.outbox.scheduler_lock;
-        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, lock, wanted).await? {
-            return Ok(Vec::new());
+            outbox_claim::claim(self, token, lease, wanted).await
         }
-        outbox_claim::claim(self, token, lease, wanted).await
-    }
 
-    async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.renew.clone())
-            .bind(token.as_str())
-            .bind(lease.as_secs_f64())
-            .bind(ids);
-        self.count_durably("renewing event leases", query).await
-    }
-
-    async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.complete.clone()).bind(token.as_str()).bind(ids);
-        self.fetch_one(
-            "marking events as published",
-            installed.outbox.begin_unsynced.clone(),
-            query,
-            row::count,
-        )
-        .await
-    }
-
-    async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let ids: Vec<_> = events.iter().map(|event| event.id.as_str()).collect();
-        let updates: Vec<_> = events.iter().map(UnsentUpdate::new).collect();
-        let is_due = updates.iter().any(UnsentUpdate::is_due);
-        let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.put_back.clone())
-            .bind(token.as_str())
-            .bind(ids)
-            .bind(updates.iter().map(|update| update.after).collect::<Vec<_>>())
-            .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
-            .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
-            .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
-        let released = self.count_durably("releasing unpublished events", query).await;
-        if is_due {
-            self.scan_hint.reset();
+        async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
+            let installed = self.inbox.installation().await?;
+            let query = sqlx::query(installed.outbox.renew.clone())
+                .bind(token.as_str())
+                .bind(lease.as_secs_f64())
+                .bind(ids);
+            self.count_durably("renewing event leases", query).await
         }
-        released
-    }
 
-    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        self.delete_published(None, age, limit).await
-    }
+        async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
+            let installed = self.inbox.installation().await?;
+            let query = sqlx::query(installed.outbox.complete.clone()).bind(token.as_str()).bind(ids);
+            self.fetch_one(
+                "marking events as published",
+                installed.outbox.begin_unsynced.clone(),
+                query,
+                row::count,
+            )
+            .await
+        }
 
-    async fn backlog(&self) -> Result<Backlog, StoreError> {
-        outbox_backlog::read(&self.inbox).await
+        async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
+            let ids: Vec<_> = events.iter().map(|event| event.id.as_str()).collect();
+            let updates: Vec<_> = events.iter().map(UnsentUpdate::new).collect();
+            let is_due = updates.iter().any(UnsentUpdate::is_due);
+            let installed = self.inbox.installation().await?;
+            let query = sqlx::query(installed.outbox.put_back.clone())
+                .bind(token.as_str())
+                .bind(ids)
+                .bind(updates.iter().map(|update| update.after).collect::<Vec<_>>())
+                .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
+                .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
+                .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
+            let released = self.count_durably("releasing unpublished events", query).await;
+            if is_due {
+                self.scan_hint.reset();
+            }
+            released
+        }
     }
-
-    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
-        crate::facts::last_relay(&self.inbox).await
-    }
-
-    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
-        crate::facts::running_relays(&self.inbox).await
-    }
-
-    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-        crate::facts::record_relay(&self.inbox, heartbeat).await
-    }
-
-    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
-        outbox_routes::now(self).await
-    }
-
-    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
-        outbox_routes::read(self, route).await
-    }
-
-    async fn record_missing(
-        &self,
-        route: &Subscription,
-        since: Option<OffsetDateTime>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_missing(self, route, since).await
-    }
-
-    async fn record_verified(
-        &self,
-        route: &Subscription,
-        time: OffsetDateTime,
-        version: Option<i64>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_verified(self, route, time, version).await
-    }
-
-    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
-        outbox_routes::revoke_claims(self, grace).await
-    }
-
-    async fn republish(
-        &self,
-        published: RangeInclusive<OffsetDateTime>,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        outbox_routes::republish(self, published, limit).await
-    }
-
-    async fn prune_before(
-        &self,
-        time: OffsetDateTime,
-        age: Duration,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        self.delete_published(Some(time), age, limit).await
-    }
-}
+);
 
 #[async_trait]
-impl RouteOutbox for PgOutbox {
+impl OutboxExecutor for PgOutbox {
     fn database(&self) -> &dyn Database {
         &self.inbox
     }
@@ -398,12 +282,7 @@ impl RouteOutbox for PgOutbox {
         self.prune_hint.record(last);
         Ok(count)
     }
-}
 
-impl_outbox_admin!(PgOutbox);
-
-#[async_trait]
-impl AdminOutbox for PgOutbox {
     async fn change_events(
         &self,
         call: &'static str,
@@ -416,8 +295,5 @@ impl AdminOutbox for PgOutbox {
     }
 }
 
-impl std::fmt::Debug for PgOutbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PgOutbox").field("options", self.inbox.options()).finish_non_exhaustive()
-    }
-}
+impl_outbox_admin!(PgOutbox);
+impl_handles!(PgInbox, PgOutbox);

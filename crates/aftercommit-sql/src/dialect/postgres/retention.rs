@@ -3,9 +3,9 @@
 //! A prune walks the table's pages in order. That needs no index on `processed_at`, which every insert would pay for and a
 //! migration would have to build.
 
-use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::driver::RetentionStore;
-use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
+use aftercommit_inbox::driver::retention::Prune;
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
@@ -13,7 +13,8 @@ use sqlx::{AssertSqlSafe, FromRow};
 
 use super::inbox::PgInbox;
 use super::standalone;
-use crate::{progress, retention};
+use crate::dialect::forwarding::impl_retention_store;
+use crate::retention;
 
 /// The maximum number of records that one transaction deletes.
 const BATCH: i64 = 1000;
@@ -52,56 +53,41 @@ impl PgInbox {
     }
 }
 
-#[async_trait]
-impl RetentionStore for PgInbox {
-    async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
-        progress::record(self, report).await
-    }
+impl_retention_store!(
+    #[async_trait]
+    impl RetentionStore for PgInbox {
+        async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+            const CALL: &str = "pruning inbox records";
+            let first: i64 = match cursor.as_deref() {
+                Some(page) => page
+                    .parse()
+                    .map_err(|_| StoreError::new(Fault::Refused, "the prune cursor is from another store"))?,
+                None => 0,
+            };
+            let (pages, scans_ranges): (i64, bool) =
+                self.fetch(CALL, EXTENT, |query| query).await?.pop().unwrap_or_default();
+            let is_not_needed = retention::is_not_needed(self).await?;
+            let expired = format!(
+                "{{messages}} AS m WHERE {} AND {EXPIRED} AND {is_not_needed}",
+                window(first, scans_ranges)
+            );
+            let sql = if prune.dry_run {
+                format!("SELECT count(*) FROM {expired}")
+            } else {
+                delete(&expired, prune.archive)
+            };
+            let count = self.count(CALL, &sql, prune).await?;
+            let next = if count >= BATCH && !prune.dry_run { first } else { first + WINDOW };
+            *cursor = (next < pages).then(|| next.to_string());
+            Ok(count.unsigned_abs())
+        }
 
-    async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
-        progress::sources(self, consumer.as_str()).await
+        async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+            let sql = retention::prune_attempts("$2", "FOR UPDATE SKIP LOCKED", prune.dry_run);
+            Ok(self.count("pruning attempt counters", &sql, prune).await?.unsigned_abs())
+        }
     }
-
-    async fn forget_progress(
-        &self,
-        consumer: &ConsumerName,
-        broker: &str,
-        source: &str,
-    ) -> Result<(), StoreError> {
-        progress::forget(self, consumer, broker, source).await
-    }
-
-    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
-        const CALL: &str = "pruning inbox records";
-        let first: i64 = match cursor.as_deref() {
-            Some(page) => page
-                .parse()
-                .map_err(|_| StoreError::new(Fault::Refused, "the prune cursor is from another store"))?,
-            None => 0,
-        };
-        let (pages, scans_ranges): (i64, bool) =
-            self.fetch(CALL, EXTENT, |query| query).await?.pop().unwrap_or_default();
-        let is_not_needed = retention::is_not_needed(self).await?;
-        let expired = format!(
-            "{{messages}} AS m WHERE {} AND {EXPIRED} AND {is_not_needed}",
-            window(first, scans_ranges)
-        );
-        let sql = if prune.dry_run {
-            format!("SELECT count(*) FROM {expired}")
-        } else {
-            delete(&expired, prune.archive)
-        };
-        let count = self.count(CALL, &sql, prune).await?;
-        let next = if count >= BATCH && !prune.dry_run { first } else { first + WINDOW };
-        *cursor = (next < pages).then(|| next.to_string());
-        Ok(count.unsigned_abs())
-    }
-
-    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
-        let sql = retention::prune_attempts("$2", "FOR UPDATE SKIP LOCKED", prune.dry_run);
-        Ok(self.count("pruning attempt counters", &sql, prune).await?.unsigned_abs())
-    }
-}
+);
 
 /// Selects the rows of [`WINDOW`] pages. PostgreSQL 13 can fetch only listed positions; a row takes at least 28 bytes of a page.
 fn window(first: i64, scans_ranges: bool) -> String {

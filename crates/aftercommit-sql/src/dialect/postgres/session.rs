@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
-use aftercommit_inbox::driver::{Failures, Session};
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::store::NextClaim;
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
@@ -27,6 +26,7 @@ use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::removal::Preparation;
 use super::time_settings::TimeSettings;
 use crate::counters;
+use crate::dialect::forwarding::impl_session;
 use crate::names::shared_sql;
 use crate::server::session_expiry;
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
@@ -214,252 +214,194 @@ impl NestingChecks for PgSession {
     }
 }
 
-#[async_trait]
-impl Session for PgSession {
-    type Connection = PgConnection;
+impl_session!(
+    #[async_trait]
+    impl Session for PgSession {
+        type Connection = PgConnection;
 
-    async fn begin(&mut self) -> Result<(), StoreError> {
-        self.begin_with(self.protocol.begin.clone(), false).await
-    }
-
-    async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
-        self.phase.expect(&[Phase::Open], "claim")?;
-        self.expect_top_level("claim")?;
-        self.claims.are_counted = false;
-        self.claim_with(self.protocol.claim.clone(), consumer, ids).await
-    }
-
-    async fn begin_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        if let Some((_, is_new)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
-            return Ok(vec![is_new]);
+        async fn begin(&mut self) -> Result<(), StoreError> {
+            self.begin_with(self.protocol.begin.clone(), false).await
         }
-        self.prepare().await?;
-        if let [id] = ids {
-            Ok(vec![self.begin_and_claim_one(consumer, id).await.map_err(fault::claim_error)?])
-        } else {
-            self.begin_with(self.protocol.begin_batch.clone(), true).await?;
-            self.claims.are_counted = true;
-            self.claim_with(self.protocol.claim_batch.clone(), consumer, ids)
-                .await
-                .map_err(fault::claim_error)
+
+        async fn claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            self.phase.expect(&[Phase::Open], "claim")?;
+            self.expect_top_level("claim")?;
+            self.claims.are_counted = false;
+            self.claim_with(self.protocol.claim.clone(), consumer, ids).await
         }
-    }
 
-    /// The server refuses a handler's COMMIT in a batch, so none can affect another message.
-    fn before_handler(&mut self, _: &MessageId) {}
-
-    async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        const CALL: &str = "checking the transaction";
-        self.phase.expect(&[Phase::Open], CALL)?;
-        self.expect_top_level(CALL)?;
-        if self.is_batch && self.protocol.is_dedicated {
-            return Ok(());
-        }
-        let sql = AssertSqlSafe(proof::same_transaction());
-        let response = with_timeout(self.start_call(), proof::run(self.conn(), sql)).await;
-        self.finish_check(CALL, response, proof::fault, Phase::Open).await
-    }
-
-    fn connection(&mut self) -> &mut PgConnection {
-        if self.phase == Phase::Proved {
-            self.phase = Phase::Open;
-        }
-        self.conn()
-    }
-
-    async fn savepoint(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "savepoint")?;
-        self.expect_top_level("savepoint")?;
-        let limit = self.start_call();
-        let response = with_timeout(limit, PgTransactionManager::begin(self.conn(), None)).await;
-        self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn release(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "release")?;
-        self.expect_innermost_savepoint()?;
-        let limit = self.start_call();
-        let response = with_timeout(limit, PgTransactionManager::commit(self.conn())).await;
-        self.finish_call("release", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn rollback_to(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
-        self.expect_savepoint()?;
-        let limit = self.start_call();
-        let response = with_timeout(limit, roll_back_to_savepoint::<Postgres>(self.conn())).await;
-        self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "unclaim")?;
-        self.claims.are_counted = false;
-        let own_role = self.role.clone();
-        let handler_role = self.current_role().await?;
-        self.switch_role(&handler_role, &own_role).await?;
-        let query = sqlx::query(self.installed.sql.unclaim.clone())
-            .bind(consumer.as_str())
-            .bind(texts(ids))
-            .persistent(self.shared.options.named_statements);
-        let limit = self.start_call();
-        let response = with_timeout(limit, query.execute(self.conn())).await;
-        let deleted =
-            self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?.rows_affected();
-        if usize::try_from(deleted) != Ok(ids.len()) {
-            return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
-        }
-        self.claims.held = self.claims.held.saturating_sub(ids.len());
-        self.switch_role(&own_role, &handler_role).await
-    }
-
-    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.full_proof(consumer, ids).await
-    }
-
-    async fn prove_and_commit(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        self.finish(consumer, ids, &mut || None).await
-    }
-
-    async fn commit_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-        next: &mut NextClaim<'_>,
-    ) -> Result<bool, StoreError> {
-        self.finish(consumer, ids, next).await?;
-        Ok(self.claimed_ahead.is_some())
-    }
-
-    async fn commit(&mut self) -> Result<(), StoreError> {
-        self.commit_proved().await
-    }
-
-    async fn rollback(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
-        if self.claimed_ahead.take().is_some() {
-            return self.roll_back_claim_ahead(fault::of_statement).await;
-        }
-        let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
-        self.may_be_stale |= handler_failed;
-        let is_read_only = self.is_batch && self.protocol.is_dedicated;
-        let has_duplicate = self.phase == Phase::Open && self.claims.has_duplicate;
-        let has_only_duplicates = has_duplicate && !handler_failed;
-        // A prepared connection never returns to the pool, so sqlx may count its transaction as still open.
-        if has_only_duplicates && self.is_prepared && self.depth() == IN_TRANSACTION {
-            let reset = if is_read_only { READ_WRITE_AGAIN } else { "" };
-            return self.confirm_duplicate(&format!("ROLLBACK; {reset}; ")).await;
-        }
-        if handler_failed && self.depth() <= IN_TRANSACTION {
-            self.expect_uncommitted().await?;
-        }
-        let limit = self.start_call();
-        let conn = self.conn();
-        let rollback = async {
-            roll_back(conn).await?;
-            if is_read_only {
-                sqlx::raw_sql(READ_WRITE_AGAIN).execute(conn).await?;
+        async fn begin_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            if let Some((_, is_new)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+                return Ok(vec![is_new]);
             }
-            Ok(())
-        };
-        let response = with_timeout(limit, rollback).await;
-        self.finish_check("rollback", response, fault::of_statement, Phase::Idle).await?;
-        if has_duplicate { self.confirm_duplicate("").await } else { Ok(()) }
-    }
-
-    /// A conflict aborts the transaction, but does not roll it back.
-    fn had_conflict(&self) -> bool {
-        false
-    }
-
-    async fn has_records(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        self.find_records(consumer, ids).await
-    }
-
-    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
-        counters::read(self, consumer, id).await
-    }
-
-    async fn record_failure(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-        error: &str,
-    ) -> Result<Failures, StoreError> {
-        counters::record_failure(self, consumer, id, error).await
-    }
-
-    async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        let starts = counters::record_start(self, consumer, id).await?;
-        if starts == 0 {
-            self.confirm_duplicate("").await?;
+            self.prepare().await?;
+            if let [id] = ids {
+                Ok(vec![self.begin_and_claim_one(consumer, id).await.map_err(fault::claim_error)?])
+            } else {
+                self.begin_with(self.protocol.begin_batch.clone(), true).await?;
+                self.claims.are_counted = true;
+                self.claim_with(self.protocol.claim_batch.clone(), consumer, ids)
+                    .await
+                    .map_err(fault::claim_error)
+            }
         }
-        Ok(starts)
-    }
 
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_starts_of(consumer, &[id]).await
-    }
+        /// The server refuses a handler's COMMIT in a batch, so none can affect another message.
+        fn before_handler(&mut self, _: &MessageId) {}
 
-    async fn record_first_starts(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        counters::record_first_starts(self, consumer, ids).await
-    }
+        async fn between_handlers(&mut self) -> Result<(), StoreError> {
+            const CALL: &str = "checking the transaction";
+            self.phase.expect(&[Phase::Open], CALL)?;
+            self.expect_top_level(CALL)?;
+            if self.is_batch && self.protocol.is_dedicated {
+                return Ok(());
+            }
+            let sql = AssertSqlSafe(proof::same_transaction());
+            let response = with_timeout(self.start_call(), proof::run(self.conn(), sql)).await;
+            self.finish_check(CALL, response, proof::fault, Phase::Open).await
+        }
 
-    async fn forget_starts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
-    }
+        async fn savepoint(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "savepoint")?;
+            self.expect_top_level("savepoint")?;
+            let limit = self.start_call();
+            let response = with_timeout(limit, PgTransactionManager::begin(self.conn(), None)).await;
+            self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
+        }
 
-    async fn record_dead_letter(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-    ) -> Result<(), StoreError> {
-        counters::record_dead_letter(self, consumer, id).await
-    }
+        async fn release(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "release")?;
+            self.expect_innermost_savepoint()?;
+            let limit = self.start_call();
+            let response = with_timeout(limit, PgTransactionManager::commit(self.conn())).await;
+            self.finish_call("release", response, fault::of_statement, Phase::Open)
+        }
 
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_attempts_of(consumer, &[id]).await
-    }
+        async fn rollback_to(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
+            self.expect_savepoint()?;
+            let limit = self.start_call();
+            let response = with_timeout(limit, roll_back_to_savepoint::<Postgres>(self.conn())).await;
+            self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
+        }
 
-    async fn forget_attempts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget(self, consumer, ids).await
-    }
+        async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "unclaim")?;
+            self.claims.are_counted = false;
+            let own_role = self.role.clone();
+            let handler_role = self.current_role().await?;
+            self.switch_role(&handler_role, &own_role).await?;
+            let query = sqlx::query(self.installed.sql.unclaim.clone())
+                .bind(consumer.as_str())
+                .bind(texts(ids))
+                .persistent(self.shared.options.named_statements);
+            let limit = self.start_call();
+            let response = with_timeout(limit, query.execute(self.conn())).await;
+            let deleted =
+                self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?.rows_affected();
+            if usize::try_from(deleted) != Ok(ids.len()) {
+                return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
+            }
+            self.claims.held = self.claims.held.saturating_sub(ids.len());
+            self.switch_role(&own_role, &handler_role).await
+        }
 
-    fn expires_at(&self) -> Option<Instant> {
-        self.expires_at
-    }
+        async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.full_proof(consumer, ids).await
+        }
 
-    fn failures(&mut self) -> &mut dyn FailureSession {
-        self
-    }
+        async fn prove_and_commit(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<(), StoreError> {
+            self.finish(consumer, ids, &mut || None).await
+        }
 
-    fn discard(mut self) {
-        self.detach();
+        async fn commit_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+            next: &mut NextClaim<'_>,
+        ) -> Result<bool, StoreError> {
+            self.finish(consumer, ids, next).await?;
+            Ok(self.claimed_ahead.is_some())
+        }
+
+        async fn commit(&mut self) -> Result<(), StoreError> {
+            self.commit_proved().await
+        }
+
+        async fn rollback(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
+            if self.claimed_ahead.take().is_some() {
+                return self.roll_back_claim_ahead(fault::of_statement).await;
+            }
+            let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
+            self.may_be_stale |= handler_failed;
+            let is_read_only = self.is_batch && self.protocol.is_dedicated;
+            let has_duplicate = self.phase == Phase::Open && self.claims.has_duplicate;
+            let has_only_duplicates = has_duplicate && !handler_failed;
+            // A prepared connection never returns to the pool, so sqlx may count its transaction as still open.
+            if has_only_duplicates && self.is_prepared && self.depth() == IN_TRANSACTION {
+                let reset = if is_read_only { READ_WRITE_AGAIN } else { "" };
+                return self.confirm_duplicate(&format!("ROLLBACK; {reset}; ")).await;
+            }
+            if handler_failed && self.depth() <= IN_TRANSACTION {
+                self.expect_uncommitted().await?;
+            }
+            let limit = self.start_call();
+            let conn = self.conn();
+            let rollback = async {
+                roll_back(conn).await?;
+                if is_read_only {
+                    sqlx::raw_sql(READ_WRITE_AGAIN).execute(conn).await?;
+                }
+                Ok(())
+            };
+            let response = with_timeout(limit, rollback).await;
+            self.finish_check("rollback", response, fault::of_statement, Phase::Idle).await?;
+            if has_duplicate { self.confirm_duplicate("").await } else { Ok(()) }
+        }
+
+        /// A conflict aborts the transaction, but does not roll it back.
+        fn had_conflict(&self) -> bool {
+            false
+        }
+
+        async fn has_records(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            self.find_records(consumer, ids).await
+        }
+
+        async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
+            let starts = counters::record_start(self, consumer, id).await?;
+            if starts == 0 {
+                self.confirm_duplicate("").await?;
+            }
+            Ok(starts)
+        }
+
+        fn expires_at(&self) -> Option<Instant> {
+            self.expires_at
+        }
+
+        fn discard(mut self) {
+            self.detach();
+        }
     }
-}
+);
 
 fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
     ids.iter().map(|id| id.as_str()).collect()
@@ -471,11 +413,5 @@ impl Drop for PgSession {
         if self.phase != Phase::Idle || tokio::runtime::Handle::try_current().is_err() {
             self.detach();
         }
-    }
-}
-
-impl std::fmt::Debug for PgSession {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PgSession").field("phase", &self.phase).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! Opening and migrating an inbox, and its `InboxStore`.
 
-use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +12,6 @@ use scopeguard::ScopeGuard;
 use sqlx::AssertSqlSafe;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, Postgres};
-use time::OffsetDateTime;
 
 use super::driver::with_timeout;
 use super::inbox::{PgInbox, Shared};
@@ -26,8 +24,7 @@ use super::servers::{self, Servers, address};
 use super::session::PgSession;
 use super::time_settings::{TimeSettings, TimeSettingsCache};
 use super::{access, check, fault, migrate, pooler};
-use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
-use crate::fault::classify_chain;
+use crate::dialect::forwarding::{impl_inbox_admin, impl_inbox_store};
 use crate::server;
 use crate::sharing::Sharing;
 use crate::url::PgUrl;
@@ -379,85 +376,65 @@ pub(crate) fn closed_on_drop(
 
 impl_inbox_admin!(PgInbox, PgInbox::check_access, PgInbox::diagnose);
 
-impl aftercommit_outbox::driver::HasOutbox for PgInbox {
-    type Outbox = PgOutbox;
+impl_inbox_store!(
+    #[async_trait]
+    impl InboxStore for PgInbox {
+        type Connection = PgConnection;
+        type Session = PgSession;
 
-    fn outbox(&self) -> PgOutbox {
-        self.outbox()
-    }
-}
-
-#[async_trait]
-impl InboxStore for PgInbox {
-    type Connection = PgConnection;
-    type Session = PgSession;
-
-    fn product(&self) -> &'static str {
-        "postgres"
-    }
-
-    fn max_sessions(&self) -> usize {
-        server::max_sessions(&self.0.pool)
-    }
-
-    async fn apply_migrations(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.time_settings().await?;
-        self.check_worker(Side::Inbox).await
-    }
-
-    async fn open(&self) -> Result<PgSession, StoreError> {
-        // If the application left a connection inside a transaction, BEGIN would only warn, and its writes would commit
-        // or roll back together with the handler's.
-        const ATTEMPTS: usize = 4;
-        for _ in 0..ATTEMPTS {
-            let mut conn = self.acquire().await?;
-            let probe = check::role_if_idle(&mut conn);
-            let source = match with_timeout(self.0.options.response_timeout(), probe).await {
-                Ok(Some(role)) => return self.session(conn, role).await,
-                Ok(None) => None,
-                Err(source) => Some(source),
-            };
-            drop(conn.detach());
-            if let Some(source) = source {
-                return Err(fault::error(Fault::Unavailable, "acquiring a connection", source));
-            }
-            tracing::warn!("closed a pooled connection that was left inside a transaction");
+        fn product(&self) -> &'static str {
+            "postgres"
         }
-        let what = "the pool's connections were left inside transactions";
-        Err(StoreError::new(Fault::Unavailable, what))
-    }
 
-    fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_returned)
-    }
+        fn max_sessions(&self) -> usize {
+            server::max_sessions(&self.0.pool)
+        }
 
-    shared_stores!();
+        async fn check(&self) -> Result<(), StoreError> {
+            self.time_settings().await?;
+            self.check_worker(Side::Inbox).await
+        }
 
-    fn wake_relays(&self) {
-        self.0.sharing.wake_relays();
-        self.notify_relays();
-    }
+        async fn open(&self) -> Result<PgSession, StoreError> {
+            // If the application left a connection inside a transaction, BEGIN would only warn, and its writes would commit
+            // or roll back together with the handler's.
+            const ATTEMPTS: usize = 4;
+            for _ in 0..ATTEMPTS {
+                let mut conn = self.acquire().await?;
+                let probe = check::role_if_idle(&mut conn);
+                let source = match with_timeout(self.0.options.response_timeout(), probe).await {
+                    Ok(Some(role)) => return self.session(conn, role).await,
+                    Ok(None) => None,
+                    Err(source) => Some(source),
+                };
+                drop(conn.detach());
+                if let Some(source) = source {
+                    return Err(fault::error(Fault::Unavailable, "acquiring a connection", source));
+                }
+                tracing::warn!("closed a pooled connection that was left inside a transaction");
+            }
+            let what = "the pool's connections were left inside transactions";
+            Err(StoreError::new(Fault::Unavailable, what))
+        }
 
-    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        // The order makes the planner use the primary key instead of scanning other consumers' records.
-        const SQL: &str = "SELECT FROM {messages} WHERE consumer_name = $1 ORDER BY message_id LIMIT 1";
-        let sql = inline(SQL, &self.installation().await?.tables, &[Literal::text(consumer.as_str())]);
-        let mut conn = self.acquire().await?;
-        let found = with_timeout(
-            self.0.options.response_timeout(),
-            sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *conn),
-        )
-        .await;
-        found
-            .map(|rows| rows.is_empty())
-            .map_err(|source| fault::error(fault::of_statement(&source), "reading the inbox", source))
-    }
+        fn wake_relays(&self) {
+            self.0.sharing.wake_relays();
+            self.notify_relays();
+        }
 
-    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        crate::retention::pruned_through(self, consumer).await
+        async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+            // The order makes the planner use the primary key instead of scanning other consumers' records.
+            const SQL: &str = "SELECT FROM {messages} WHERE consumer_name = $1 ORDER BY message_id LIMIT 1";
+            let sql = inline(SQL, &self.installation().await?.tables, &[Literal::text(consumer.as_str())]);
+            let mut conn = self.acquire().await?;
+            let found = with_timeout(
+                self.0.options.response_timeout(),
+                sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *conn),
+            )
+            .await;
+            found
+                .map(|rows| rows.is_empty())
+                .map_err(|source| fault::error(fault::of_statement(&source), "reading the inbox", source))
+        }
     }
-}
+);

@@ -52,9 +52,3 @@ impl Shared {
         fault::error(&self.file(), Fault::Unavailable, call, source)
     }
 }
-
-impl std::fmt::Debug for SqliteInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqliteInbox").field("options", &self.0.options).finish_non_exhaustive()
-    }
-}

@@ -13,8 +13,8 @@ use super::inbox::SqliteInbox;
 use super::session::SqliteSession;
 use super::standalone;
 use super::store::SqliteQuery;
+use crate::dialect::forwarding::impl_lease_store;
 use crate::lease::{acquisitions, not_held};
-use crate::verifying;
 
 impl SqliteInbox {
     fn lease_query(&self, sql: &str, key: &LeaseKey, duration: Duration) -> SqliteQuery {
@@ -26,85 +26,66 @@ impl SqliteInbox {
     }
 }
 
-#[async_trait]
-impl LeaseStore for SqliteInbox {
-    async fn acquire_leases(
-        &self,
-        session: &mut SqliteSession,
-        keys: &[&LeaseKey],
-        duration: Duration,
-    ) -> Result<Vec<Acquisition>, StoreError> {
-        const CALL: &str = "acquiring leases";
-        let statements = [&self.leases().acquire, &self.leases().status];
-        let queries = keys.iter().flat_map(|key| statements.map(|sql| self.lease_query(sql, key, duration)));
-        let rows = standalone::run_all(session, CALL, queries.collect()).await?;
-        Ok(acquisitions(self.decode(CALL, &rows)?, keys))
-    }
-
-    async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
-        let query = self.lease_query(&self.leases().renew, key, duration);
-        Ok(!standalone::run(&mut self.open().await?, "renewing a lease", query).await?.is_empty())
-    }
-
-    async fn release_lease(
-        &self,
-        session: &mut SqliteSession,
-        key: &LeaseKey,
-        after: Duration,
-    ) -> Result<bool, StoreError> {
-        let query = self.lease_query(&self.leases().release, key, after);
-        Ok(!standalone::run(session, "releasing a lease", query).await?.is_empty())
-    }
-
-    async fn complete_lease(
-        &self,
-        db: &mut SqliteConnection,
-        key: &LeaseKey,
-    ) -> Result<Result<(), NotHeld>, StoreError> {
-        const CALL: &str = "completing a lease";
-        let query = |sql| self.lease_query(sql, key, Duration::ZERO);
-        let failed = |source| self.error(CALL, source);
-        for statement in [&self.leases().delete_first, &self.leases().complete] {
-            if query(statement).execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
-                return Ok(Ok(()));
-            }
+impl_lease_store!(
+    #[async_trait]
+    impl LeaseStore for SqliteInbox {
+        async fn acquire_leases(
+            &self,
+            session: &mut SqliteSession,
+            keys: &[&LeaseKey],
+            duration: Duration,
+        ) -> Result<Vec<Acquisition>, StoreError> {
+            const CALL: &str = "acquiring leases";
+            let statements = [&self.leases().acquire, &self.leases().status];
+            let queries =
+                keys.iter().flat_map(|key| statements.map(|sql| self.lease_query(sql, key, duration)));
+            let rows = standalone::run_all(session, CALL, queries.collect()).await?;
+            Ok(acquisitions(self.decode(CALL, &rows)?, keys))
         }
-        let rows = query(&self.leases().status).fetch_all(db).await.map_err(failed)?;
-        Ok(Err(not_held(self.decode(CALL, &rows)?.pop().unwrap_or_default())))
-    }
 
-    async fn complete_leases(
-        &self,
-        db: &mut SqliteConnection,
-        keys: &[&LeaseKey],
-    ) -> Result<bool, StoreError> {
-        for key in keys {
-            if self.complete_lease(db, key).await?.is_err() {
-                return Ok(false);
-            }
+        async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
+            let query = self.lease_query(&self.leases().renew, key, duration);
+            Ok(!standalone::run(&mut self.open().await?, "renewing a lease", query).await?.is_empty())
         }
-        Ok(true)
-    }
 
-    async fn verify_records(
-        &self,
-        session: &mut SqliteSession,
-        keys: &[&LeaseKey],
-    ) -> Result<Vec<bool>, StoreError> {
-        verifying::verify(session, keys).await
-    }
+        async fn release_lease(
+            &self,
+            session: &mut SqliteSession,
+            key: &LeaseKey,
+            after: Duration,
+        ) -> Result<bool, StoreError> {
+            let query = self.lease_query(&self.leases().release, key, after);
+            Ok(!standalone::run(session, "releasing a lease", query).await?.is_empty())
+        }
 
-    async fn sync_records(&self, session: &mut SqliteSession) -> Result<(), StoreError> {
-        verifying::sync_records(session).await
-    }
+        async fn complete_lease(
+            &self,
+            db: &mut SqliteConnection,
+            key: &LeaseKey,
+        ) -> Result<Result<(), NotHeld>, StoreError> {
+            const CALL: &str = "completing a lease";
+            let query = |sql| self.lease_query(sql, key, Duration::ZERO);
+            let failed = |source| self.error(CALL, source);
+            for statement in [&self.leases().delete_first, &self.leases().complete] {
+                if query(statement).execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
+                    return Ok(Ok(()));
+                }
+            }
+            let rows = query(&self.leases().status).fetch_all(db).await.map_err(failed)?;
+            Ok(Err(not_held(self.decode(CALL, &rows)?.pop().unwrap_or_default())))
+        }
 
-    async fn replace_token(
-        &self,
-        session: &mut SqliteSession,
-        key: &LeaseKey,
-        token: &str,
-        duration: Duration,
-    ) -> Result<(), StoreError> {
-        verifying::replace_token(session, key, token, duration).await
+        async fn complete_leases(
+            &self,
+            db: &mut SqliteConnection,
+            keys: &[&LeaseKey],
+        ) -> Result<bool, StoreError> {
+            for key in keys {
+                if self.complete_lease(db, key).await?.is_err() {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        }
     }
-}
+);

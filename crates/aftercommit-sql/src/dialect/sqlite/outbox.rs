@@ -6,18 +6,14 @@ mod claim_sql;
 mod row;
 mod statements;
 
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
-use aftercommit_core::handling::is_rebuilding;
-use aftercommit_core::{Fault, StoreError, Subscription};
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::driver::routes::RouteRecord;
-use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
-use aftercommit_outbox::{Cancellation, Event, OutboxStore};
+use aftercommit_outbox::OutboxStore;
+use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, WakeHandle};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
@@ -28,14 +24,12 @@ use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
 use super::transaction::SqliteWriteTransaction;
 use super::{fault, standalone};
-use crate::dialect::forwarding::impl_outbox_admin;
-use crate::executor::{Database, Durability};
-use crate::outbox_admin::AdminOutbox;
+use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::executor::{Database, Durability, OutboxExecutor};
 use crate::outbox_claim::{self, Cursor, ScanHint};
-use crate::outbox_routes::RouteOutbox;
+use crate::outbox_poll;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
-use crate::{outbox_backlog, outbox_poll, outbox_routes};
 use statements::Statements;
 
 /// A transactional outbox in an SQLite file. Cheap to clone.
@@ -145,183 +139,78 @@ impl SqliteOutbox {
     }
 }
 
-impl aftercommit_inbox::driver::store::IntoInbox for SqliteOutbox {
-    type Inbox = SqliteInbox;
+impl_outbox_store!(
+    #[async_trait]
+    impl OutboxStore for SqliteOutbox {
+        type Connection = SqliteConnection;
 
-    fn into_inbox(self) -> SqliteInbox {
-        self.inbox
+        async fn check(&self) -> Result<(), StoreError> {
+            self.inbox.check().await?;
+            let index =
+                self.inbox.query("SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
+            if self.inbox.read::<(i64,)>("checking the tables", index).await?.is_empty() {
+                tracing::warn!(
+                    "outbox events without a sequence may be published out of their aggregate's order, because an index is missing; run migrate()"
+                );
+            }
+            Ok(())
+        }
+
+        async fn forward_wake_ups(&self, relay: WakeHandle) {
+            self.inbox.0.sharing.forward_wake_ups(&relay).await;
+        }
+
+        async fn claim(
+            &self,
+            token: &Token,
+            lease: Duration,
+            wanted: &ClaimRequest<'_>,
+        ) -> Result<Vec<Claimed>, StoreError> {
+            // Every claim polls first, because an idle relay must not take the write lock from producers.
+            let mut poll = *wanted;
+            poll.is_poll = true;
+            // The write lock already keeps moves apart.
+            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, "true", &poll).await? {
+                return self.inbox.expect_same_file("claiming events").await.map(|()| Vec::new());
+            }
+            outbox_claim::claim(self, token, lease, wanted).await
+        }
+
+        async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
+            let query = sqlx::query(self.sql.renew.clone())
+                .bind(token.as_str())
+                .bind(lease.as_secs_f64())
+                .bind(Value::from(ids).to_string());
+            Ok(self.run("renewing event leases", query).await?.len())
+        }
+
+        async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
+            let query = sqlx::query(self.sql.complete.clone())
+                .bind(token.as_str())
+                .bind(Value::from(ids).to_string());
+            Ok(self.run("marking events as published", query).await?.len())
+        }
+
+        async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
+            let mut has_due = false;
+            let updates = events.iter().map(|event| {
+                let update = UnsentUpdate::new(event);
+                has_due |= update.is_due();
+                json!([event.id, update.after, update.counts, update.is_final, update.error])
+            });
+            let updates = Value::from_iter(updates).to_string();
+            let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
+            let released = self.run("releasing unpublished events", query).await;
+            if has_due {
+                self.scan_hint.reset();
+            }
+            Ok(released?.len())
+        }
     }
-}
+);
 
 #[async_trait]
-impl OutboxStore for SqliteOutbox {
-    type Connection = SqliteConnection;
-
-    fn product(&self) -> &'static str {
-        self.inbox.product()
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        self.inbox.check().await?;
-        let index = self.inbox.query("SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
-        if self.inbox.read::<(i64,)>("checking the tables", index).await?.is_empty() {
-            tracing::warn!(
-                "outbox events without a sequence may be published out of their aggregate's order, because an index is missing; run migrate()"
-            );
-        }
-        Ok(())
-    }
-
-    async fn append(&self, db: &mut SqliteConnection, events: &[Event]) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
-        }
-        events.iter().for_each(Event::warn_if_keyless);
-        append::run(db, &self.sql, events).await
-    }
-
-    async fn schedule(
-        &self,
-        db: &mut SqliteConnection,
-        events: &[Event],
-        not_before: SystemTime,
-    ) -> Result<(), StoreError> {
-        if is_rebuilding() {
-            return Ok(());
-        }
-        append::schedule(db, &self.sql, events, not_before).await
-    }
-
-    async fn cancel(&self, db: &mut SqliteConnection, id: &str) -> Result<Cancellation, StoreError> {
-        if is_rebuilding() {
-            return Ok(Cancellation::NotFound);
-        }
-        append::cancel(db, &self.sql, id).await
-    }
-
-    fn wake_relays(&self) {
-        self.inbox.wake_relays();
-    }
-
-    async fn forward_wake_ups(&self, relay: WakeHandle) {
-        self.inbox.0.sharing.forward_wake_ups(&relay).await;
-    }
-
-    async fn claim(
-        &self,
-        token: &Token,
-        lease: Duration,
-        wanted: &ClaimRequest<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        // Every claim polls first, because an idle relay must not take the write lock from producers.
-        let mut poll = *wanted;
-        poll.is_poll = true;
-        // The write lock already keeps moves apart.
-        if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, "true", &poll).await? {
-            return self.inbox.expect_same_file("claiming events").await.map(|()| Vec::new());
-        }
-        outbox_claim::claim(self, token, lease, wanted).await
-    }
-
-    async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
-        let query = sqlx::query(self.sql.renew.clone())
-            .bind(token.as_str())
-            .bind(lease.as_secs_f64())
-            .bind(Value::from(ids).to_string());
-        Ok(self.run("renewing event leases", query).await?.len())
-    }
-
-    async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
-        let query =
-            sqlx::query(self.sql.complete.clone()).bind(token.as_str()).bind(Value::from(ids).to_string());
-        Ok(self.run("marking events as published", query).await?.len())
-    }
-
-    async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
-        let mut has_due = false;
-        let updates = events.iter().map(|event| {
-            let update = UnsentUpdate::new(event);
-            has_due |= update.is_due();
-            json!([event.id, update.after, update.counts, update.is_final, update.error])
-        });
-        let updates = Value::from_iter(updates).to_string();
-        let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
-        let released = self.run("releasing unpublished events", query).await;
-        if has_due {
-            self.scan_hint.reset();
-        }
-        Ok(released?.len())
-    }
-
-    async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        self.delete_published(None, age, limit).await
-    }
-
-    async fn backlog(&self) -> Result<Backlog, StoreError> {
-        outbox_backlog::read(&self.inbox).await
-    }
-
-    async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
-        crate::facts::last_relay(&self.inbox).await
-    }
-
-    async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {
-        crate::facts::running_relays(&self.inbox).await
-    }
-
-    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-        crate::facts::record_relay(&self.inbox, heartbeat).await
-    }
-
-    async fn now(&self) -> Result<OffsetDateTime, StoreError> {
-        outbox_routes::now(self).await
-    }
-
-    async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError> {
-        outbox_routes::read(self, route).await
-    }
-
-    async fn record_missing(
-        &self,
-        route: &Subscription,
-        since: Option<OffsetDateTime>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_missing(self, route, since).await
-    }
-
-    async fn record_verified(
-        &self,
-        route: &Subscription,
-        time: OffsetDateTime,
-        version: Option<i64>,
-    ) -> Result<(), StoreError> {
-        outbox_routes::record_verified(self, route, time, version).await
-    }
-
-    async fn revoke_claims(&self, grace: Duration) -> Result<(), StoreError> {
-        outbox_routes::revoke_claims(self, grace).await
-    }
-
-    async fn republish(
-        &self,
-        published: RangeInclusive<OffsetDateTime>,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        outbox_routes::republish(self, published, limit).await
-    }
-
-    async fn prune_before(
-        &self,
-        time: OffsetDateTime,
-        age: Duration,
-        limit: usize,
-    ) -> Result<usize, StoreError> {
-        self.delete_published(Some(time), age, limit).await
-    }
-}
-
-#[async_trait]
-impl RouteOutbox for SqliteOutbox {
+impl OutboxExecutor for SqliteOutbox {
     fn database(&self) -> &dyn Database {
         &self.inbox
     }
@@ -344,11 +233,4 @@ impl RouteOutbox for SqliteOutbox {
 }
 
 impl_outbox_admin!(SqliteOutbox);
-
-impl AdminOutbox for SqliteOutbox {}
-
-impl std::fmt::Debug for SqliteOutbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqliteOutbox").field("options", self.inbox.options()).finish_non_exhaustive()
-    }
-}
+impl_handles!(SqliteInbox, SqliteOutbox);

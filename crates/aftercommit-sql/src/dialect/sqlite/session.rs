@@ -2,9 +2,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
-use aftercommit_inbox::driver::{Failures, Session};
+use aftercommit_inbox::driver::Session;
+use aftercommit_inbox::driver::store::NextClaim;
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::{Sqlite, SqliteConnection, SqliteTransactionManager};
@@ -18,6 +17,7 @@ use super::hooks::Hooks;
 use super::inbox::Shared;
 use super::statements::BEGIN;
 use crate::counters;
+use crate::dialect::forwarding::impl_session;
 use crate::session::{
     IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint,
 };
@@ -157,249 +157,194 @@ impl NestingChecks for SqliteSession {
     }
 }
 
-#[async_trait]
-impl Session for SqliteSession {
-    type Connection = SqliteConnection;
+impl_session!(
+    #[async_trait]
+    impl Session for SqliteSession {
+        type Connection = SqliteConnection;
 
-    async fn begin(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Idle], "begin")?;
-        self.lock_for_write().await;
-        self.expect_same_file("begin")?;
-        self.held.clear();
-        let response = SqliteTransactionManager::begin(self.conn(), Some(BEGIN.into_sql_str())).await;
-        self.finish_call("begin", response, fault::of_begin, Phase::Open)
-    }
-
-    async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
-        self.phase.expect(&[Phase::Open], "claim")?;
-        self.expect_top_level("claim")?;
-        let query = sqlx::query_scalar(self.shared.sql.claim.clone()).bind(consumer.as_str()).bind(json(ids));
-        self.phase = Phase::InCall;
-        let response = query.fetch_all(self.conn()).await;
-        let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
-        let claimed = claim_results(ids, inserted);
-        let inserted = ids.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
-        self.held.extend(inserted.map(|(id, _)| (consumer.clone(), (*id).clone())));
-        Ok(claimed)
-    }
-
-    async fn begin_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        self.begin().await?;
-        self.claim(consumer, ids).await
-    }
-
-    /// A hook refuses a handler's COMMIT, so none can affect another message.
-    fn before_handler(&mut self, _: &MessageId) {}
-
-    async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        const CALL: &str = "checking the transaction";
-        self.finish_dropped(CALL, IN_TRANSACTION).await?;
-        self.expect_not_rolled_back()?;
-        self.expect_top_level(CALL)
-    }
-
-    fn connection(&mut self) -> &mut SqliteConnection {
-        if self.phase == Phase::Proved {
-            self.phase = Phase::Open;
+        async fn begin(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Idle], "begin")?;
+            self.lock_for_write().await;
+            self.expect_same_file("begin")?;
+            self.held.clear();
+            let response = SqliteTransactionManager::begin(self.conn(), Some(BEGIN.into_sql_str())).await;
+            self.finish_call("begin", response, fault::of_begin, Phase::Open)
         }
-        self.conn()
-    }
 
-    async fn savepoint(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "savepoint")?;
-        self.expect_not_rolled_back()?;
-        self.expect_top_level("savepoint")?;
-        self.phase = Phase::InCall;
-        let response = SqliteTransactionManager::begin(self.conn(), None).await;
-        self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn release(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "release")?;
-        self.finish_dropped("release", IN_SAVEPOINT).await?;
-        self.expect_not_rolled_back()?;
-        self.expect_innermost_savepoint()?;
-        self.phase = Phase::InCall;
-        let response = SqliteTransactionManager::commit(self.conn()).await;
-        self.finish_call("release", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn rollback_to(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
-        self.expect_not_rolled_back()?;
-        self.expect_savepoint()?;
-        self.phase = Phase::InCall;
-        let response = roll_back_to_savepoint::<Sqlite>(self.conn()).await;
-        self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
-    }
-
-    async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open], "unclaim")?;
-        self.expect_not_rolled_back()?;
-        // An earlier transaction's inbox record must never be deleted.
-        if !self.holds(consumer, ids) {
-            return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
+        async fn claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            self.phase.expect(&[Phase::Open], "claim")?;
+            self.expect_top_level("claim")?;
+            let query =
+                sqlx::query_scalar(self.shared.sql.claim.clone()).bind(consumer.as_str()).bind(json(ids));
+            self.phase = Phase::InCall;
+            let response = query.fetch_all(self.conn()).await;
+            let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
+            let claimed = claim_results(ids, inserted);
+            let inserted = ids.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
+            self.held.extend(inserted.map(|(id, _)| (consumer.clone(), (*id).clone())));
+            Ok(claimed)
         }
-        let query = sqlx::query(self.shared.sql.unclaim.clone()).bind(consumer.as_str()).bind(json(ids));
-        self.phase = Phase::InCall;
-        let response = query.execute(self.conn()).await;
-        self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?;
-        for id in ids {
-            self.held.remove(&(consumer.clone(), (*id).clone()));
+
+        async fn begin_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            self.begin().await?;
+            self.claim(consumer, ids).await
         }
-        Ok(())
-    }
 
-    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved], "the proof")?;
-        self.finish_dropped("the proof", IN_TRANSACTION).await?;
-        self.expect_top_level("the proof")?;
-        let query = sqlx::query_scalar::<_, i64>(self.shared.sql.prove.clone())
-            .bind(consumer.as_str())
-            .bind(json(ids));
-        self.phase = Phase::InCall;
-        let response = query.fetch_one(self.conn()).await;
-        let held = self.finish_call("the proof", response, fault::of_statement, Phase::Failed)?;
-        // Checked after the statement, when everything queued on the connection has run.
-        self.expect_not_rolled_back()?;
-        let same = self.held.len() == ids.len() && self.holds(consumer, ids);
-        if !same || usize::try_from(held) != Ok(ids.len()) {
-            return Err(self.abort(Phase::Failed, "the transaction does not hold exactly what it claimed"));
+        /// A hook refuses a handler's COMMIT, so none can affect another message.
+        fn before_handler(&mut self, _: &MessageId) {}
+
+        async fn between_handlers(&mut self) -> Result<(), StoreError> {
+            const CALL: &str = "checking the transaction";
+            self.finish_dropped(CALL, IN_TRANSACTION).await?;
+            self.expect_not_rolled_back()?;
+            self.expect_top_level(CALL)
         }
-        self.phase = Phase::Proved;
-        Ok(())
-    }
 
-    async fn commit(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Proved], "commit")?;
-        self.phase = Phase::InCall;
-        self.hooks.arm();
-        let response = SqliteTransactionManager::commit(self.conn()).await;
-        self.hooks.disarm();
-        self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
-        if self.db_file.is_unchanged() {
-            return Ok(());
+        async fn savepoint(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "savepoint")?;
+            self.expect_not_rolled_back()?;
+            self.expect_top_level("savepoint")?;
+            self.phase = Phase::InCall;
+            let response = SqliteTransactionManager::begin(self.conn(), None).await;
+            self.finish_call("savepoint", response, fault::of_statement, Phase::Open)
         }
-        self.phase = Phase::Dead;
-        Err(self.db_file.changed_error(Fault::Unknown, "commit"))
-    }
 
-    async fn rollback(&mut self) -> Result<(), StoreError> {
-        self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
-        self.expect_not_rolled_back()?;
-        self.phase = Phase::InCall;
-        let response = roll_back_to::<Sqlite>(self.conn(), 0).await;
-        self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
-    }
+        async fn release(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "release")?;
+            self.finish_dropped("release", IN_SAVEPOINT).await?;
+            self.expect_not_rolled_back()?;
+            self.expect_innermost_savepoint()?;
+            self.phase = Phase::InCall;
+            let response = SqliteTransactionManager::commit(self.conn()).await;
+            self.finish_call("release", response, fault::of_statement, Phase::Open)
+        }
 
-    async fn prove_and_commit(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        self.prove(consumer, ids).await?;
-        self.commit().await
-    }
+        async fn rollback_to(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Failed], "rollback to the savepoint")?;
+            self.expect_not_rolled_back()?;
+            self.expect_savepoint()?;
+            self.phase = Phase::InCall;
+            let response = roll_back_to_savepoint::<Sqlite>(self.conn()).await;
+            self.finish_call("rollback to the savepoint", response, fault::of_statement, Phase::Open)
+        }
 
-    /// There is no round trip to save, and a claim would keep the write lock.
-    async fn commit_and_claim(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-        _: &mut NextClaim<'_>,
-    ) -> Result<bool, StoreError> {
-        self.prove_and_commit(consumer, ids).await.map(|()| false)
-    }
+        async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open], "unclaim")?;
+            self.expect_not_rolled_back()?;
+            // An earlier transaction's inbox record must never be deleted.
+            if !self.holds(consumer, ids) {
+                return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
+            }
+            let query = sqlx::query(self.shared.sql.unclaim.clone()).bind(consumer.as_str()).bind(json(ids));
+            self.phase = Phase::InCall;
+            let response = query.execute(self.conn()).await;
+            self.finish_call("unclaim", response, fault::of_statement, Phase::Open)?;
+            for id in ids {
+                self.held.remove(&(consumer.clone(), (*id).clone()));
+            }
+            Ok(())
+        }
 
-    /// The transaction holds the only write lock from its beginning.
-    fn had_conflict(&self) -> bool {
-        false
-    }
+        async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Proved], "the proof")?;
+            self.finish_dropped("the proof", IN_TRANSACTION).await?;
+            self.expect_top_level("the proof")?;
+            let query = sqlx::query_scalar::<_, i64>(self.shared.sql.prove.clone())
+                .bind(consumer.as_str())
+                .bind(json(ids));
+            self.phase = Phase::InCall;
+            let response = query.fetch_one(self.conn()).await;
+            let held = self.finish_call("the proof", response, fault::of_statement, Phase::Failed)?;
+            // Checked after the statement, when everything queued on the connection has run.
+            self.expect_not_rolled_back()?;
+            let same = self.held.len() == ids.len() && self.holds(consumer, ids);
+            if !same || usize::try_from(held) != Ok(ids.len()) {
+                return Err(
+                    self.abort(Phase::Failed, "the transaction does not hold exactly what it claimed")
+                );
+            }
+            self.phase = Phase::Proved;
+            Ok(())
+        }
 
-    async fn has_records(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        let claimed = self.begin_and_claim(consumer, ids).await?;
-        self.rollback().await?;
-        Ok(claimed.into_iter().map(|is_new| !is_new).collect())
-    }
+        async fn commit(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Proved], "commit")?;
+            self.phase = Phase::InCall;
+            self.hooks.arm();
+            let response = SqliteTransactionManager::commit(self.conn()).await;
+            self.hooks.disarm();
+            self.finish_call("commit", response, fault::of_commit, Phase::Idle)?;
+            if self.db_file.is_unchanged() {
+                return Ok(());
+            }
+            self.phase = Phase::Dead;
+            Err(self.db_file.changed_error(Fault::Unknown, "commit"))
+        }
 
-    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
-        counters::read(self, consumer, id).await
-    }
+        async fn rollback(&mut self) -> Result<(), StoreError> {
+            self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
+            self.expect_not_rolled_back()?;
+            self.phase = Phase::InCall;
+            let response = roll_back_to::<Sqlite>(self.conn(), 0).await;
+            self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
+        }
 
-    async fn record_failure(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-        error: &str,
-    ) -> Result<Failures, StoreError> {
-        counters::record_failure(self, consumer, id, error).await
-    }
+        async fn prove_and_commit(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<(), StoreError> {
+            self.prove(consumer, ids).await?;
+            self.commit().await
+        }
 
-    async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        counters::record_start(self, consumer, id).await
-    }
+        /// There is no round trip to save, and a claim would keep the write lock.
+        async fn commit_and_claim(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+            _: &mut NextClaim<'_>,
+        ) -> Result<bool, StoreError> {
+            self.prove_and_commit(consumer, ids).await.map(|()| false)
+        }
 
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_starts_of(consumer, &[id]).await
-    }
+        /// The transaction holds the only write lock from its beginning.
+        fn had_conflict(&self) -> bool {
+            false
+        }
 
-    async fn record_first_starts(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        counters::record_first_starts(self, consumer, ids).await
-    }
+        async fn has_records(
+            &mut self,
+            consumer: &ConsumerName,
+            ids: &[&MessageId],
+        ) -> Result<Vec<bool>, StoreError> {
+            let claimed = self.begin_and_claim(consumer, ids).await?;
+            self.rollback().await?;
+            Ok(claimed.into_iter().map(|is_new| !is_new).collect())
+        }
 
-    async fn forget_starts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
-    }
+        async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
+            counters::record_start(self, consumer, id).await
+        }
 
-    async fn record_dead_letter(
-        &mut self,
-        consumer: &ConsumerName,
-        id: &MessageId,
-    ) -> Result<(), StoreError> {
-        counters::record_dead_letter(self, consumer, id).await
-    }
+        /// No server limits the lifetime of its connection.
+        fn expires_at(&self) -> Option<std::time::Instant> {
+            None
+        }
 
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_attempts_of(consumer, &[id]).await
+        fn discard(mut self) {
+            self.close();
+        }
     }
-
-    async fn forget_attempts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        counters::forget(self, consumer, ids).await
-    }
-
-    fn failures(&mut self) -> &mut dyn FailureSession {
-        self
-    }
-
-    /// No server limits the lifetime of its connection.
-    fn expires_at(&self) -> Option<std::time::Instant> {
-        None
-    }
-
-    fn discard(mut self) {
-        self.close();
-    }
-}
+);
 
 fn json(ids: &[&MessageId]) -> String {
     let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
@@ -409,11 +354,5 @@ fn json(ids: &[&MessageId]) -> String {
 impl Drop for SqliteSession {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-impl std::fmt::Debug for SqliteSession {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqliteSession").field("phase", &self.phase).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! Opening and migrating an inbox, and its `InboxStore`.
 
-use std::error::Error;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +14,6 @@ use sqlx::sqlite::{
     Sqlite, SqliteArguments, SqliteConnectOptions, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow,
 };
 use sqlx::{AssertSqlSafe, FromRow};
-use time::OffsetDateTime;
 
 use super::file::{DatabaseFile, database_path};
 use super::hooks::Hooks;
@@ -27,8 +25,7 @@ use super::statements::Statements;
 use super::transaction::SqliteWriteTransaction;
 use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
-use crate::dialect::forwarding::{impl_inbox_admin, shared_stores};
-use crate::fault::classify_chain;
+use crate::dialect::forwarding::{impl_inbox_admin, impl_inbox_store};
 use crate::lease;
 use crate::names::Tables;
 use crate::sharing::Sharing;
@@ -266,68 +263,48 @@ impl SqliteInbox {
 
 impl_inbox_admin!(SqliteInbox, SqliteInbox::check_tables, SqliteInbox::durability_findings);
 
-impl aftercommit_outbox::driver::HasOutbox for SqliteInbox {
-    type Outbox = SqliteOutbox;
+impl_inbox_store!(
+    #[async_trait]
+    impl InboxStore for SqliteInbox {
+        type Connection = SqliteConnection;
+        type Session = SqliteSession;
 
-    fn outbox(&self) -> SqliteOutbox {
-        self.outbox()
+        fn product(&self) -> &'static str {
+            "sqlite"
+        }
+
+        fn max_sessions(&self) -> usize {
+            1
+        }
+
+        async fn check(&self) -> Result<(), StoreError> {
+            let mut conn = self.acquire().await?;
+            let db_file = self.db_file(&mut conn).await?;
+            check::run(&mut conn, &db_file.write_lock, &self.0).await
+        }
+
+        async fn open(&self) -> Result<SqliteSession, StoreError> {
+            let mut conn = self.acquire().await?;
+            let db_file = self.db_file(&mut conn).await?;
+            let hooks = Hooks::install(&mut conn)
+                .await
+                .map_err(|source| self.0.unavailable("acquiring a connection", source))?;
+            Ok(SqliteSession::new(conn, Arc::clone(&self.0), hooks, db_file))
+        }
+
+        fn wake_relays(&self) {
+            self.0.sharing.wake_relays();
+        }
+
+        async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+            let sql = self
+                .0
+                .options
+                .tables()
+                .sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
+            let found =
+                sqlx::query_scalar(sql).bind(consumer.as_str()).fetch_one(&mut *self.acquire().await?).await;
+            found.map_err(|source| self.error("reading the inbox", source))
+        }
     }
-}
-
-#[async_trait]
-impl InboxStore for SqliteInbox {
-    type Connection = SqliteConnection;
-    type Session = SqliteSession;
-
-    fn product(&self) -> &'static str {
-        "sqlite"
-    }
-
-    fn max_sessions(&self) -> usize {
-        1
-    }
-
-    async fn apply_migrations(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
-
-    async fn check(&self) -> Result<(), StoreError> {
-        let mut conn = self.acquire().await?;
-        let db_file = self.db_file(&mut conn).await?;
-        check::run(&mut conn, &db_file.write_lock, &self.0).await
-    }
-
-    async fn open(&self) -> Result<SqliteSession, StoreError> {
-        let mut conn = self.acquire().await?;
-        let db_file = self.db_file(&mut conn).await?;
-        let hooks = Hooks::install(&mut conn)
-            .await
-            .map_err(|source| self.0.unavailable("acquiring a connection", source))?;
-        Ok(SqliteSession::new(conn, Arc::clone(&self.0), hooks, db_file))
-    }
-
-    fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_returned)
-    }
-
-    shared_stores!();
-
-    fn wake_relays(&self) {
-        self.0.sharing.wake_relays();
-    }
-
-    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        let sql = self
-            .0
-            .options
-            .tables()
-            .sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
-        let found =
-            sqlx::query_scalar(sql).bind(consumer.as_str()).fetch_one(&mut *self.acquire().await?).await;
-        found.map_err(|source| self.error("reading the inbox", source))
-    }
-
-    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        crate::retention::pruned_through(self, consumer).await
-    }
-}
+);

@@ -1,9 +1,9 @@
 //! Appends, schedules and cancels events in the caller's transaction. Any number of events take one statement.
 
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use aftercommit_core::StoreError;
+use aftercommit_core::handling::record_append;
 use aftercommit_outbox::{Cancellation, Event};
 use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgTransactionManager, Postgres};
@@ -12,60 +12,63 @@ use sqlx_core::transaction::TransactionManager;
 use time::OffsetDateTime;
 
 use super::super::fault;
-use super::super::inbox::PgInbox;
 use super::super::installation::Installation;
+use super::PgOutbox;
 use crate::encode::{encode_headers, encode_not_before};
 use crate::row::not_in_transaction;
 use crate::scheduler::{missed, require_unused};
 
-pub(super) struct Producer<'a> {
-    db: &'a mut PgConnection,
-    installed: Arc<Installation>,
-    named_statements: bool,
-}
-
-impl<'a> Producer<'a> {
-    pub(super) async fn new(inbox: &PgInbox, db: &'a mut PgConnection) -> Result<Self, StoreError> {
-        let installed = inbox.installation_on(db).await?;
-        Ok(Self { db, installed, named_statements: inbox.options().named_statements })
+impl PgOutbox {
+    pub(super) async fn append_events(
+        &self,
+        db: &mut PgConnection,
+        events: &[Event],
+    ) -> Result<(), StoreError> {
+        record_append();
+        let installed = self.inbox.installation_on(db).await?;
+        let insert = self.insert(db, installed.outbox.append.clone(), events)?;
+        execute(db, "appending events", insert).await.map(drop)
     }
 
-    pub(super) async fn append(mut self, events: &[Event]) -> Result<(), StoreError> {
-        let insert = self.insert(self.installed.outbox.append.clone(), events)?;
-        self.execute("appending events", insert).await.map(drop)
-    }
-
-    pub(super) async fn schedule(
-        mut self,
+    pub(super) async fn schedule_events(
+        &self,
+        db: &mut PgConnection,
         events: &[Event],
         not_before: SystemTime,
     ) -> Result<(), StoreError> {
         const CALL: &str = "scheduling events";
+        let installed = self.inbox.installation_on(db).await?;
         let insert = self
-            .insert(self.installed.outbox.schedule.clone(), events)?
+            .insert(db, installed.outbox.schedule.clone(), events)?
             .bind(encode_not_before(events, not_before)?);
-        let ids = Vec::from_iter(events.iter().map(|event| event.id().as_str()));
-        require_unused(self.find(CALL, &ids).await?.as_ref())?;
-        self.execute(CALL, insert).await.map(drop)
+        let ids: Vec<_> = events.iter().map(|event| event.id().as_str()).collect();
+        require_unused(find(db, CALL, &installed, &ids).await?.as_ref())?;
+        execute(db, CALL, insert).await.map(drop)
     }
 
     /// The lookup is a second statement, so that it sees a move or a cancellation for which the first has waited. Neither is
     /// prepared, because a plan for an empty table would go on scanning it.
-    pub(super) async fn cancel(mut self, id: &str) -> Result<Cancellation, StoreError> {
+    pub(super) async fn cancel_event(
+        &self,
+        db: &mut PgConnection,
+        id: &str,
+    ) -> Result<Cancellation, StoreError> {
         const CALL: &str = "cancelling an event";
-        let delete = sqlx::query(self.installed.outbox.cancel.clone()).bind(id).persistent(false);
-        if self.execute(CALL, delete).await? > 0 {
+        let installed = self.inbox.installation_on(db).await?;
+        let delete = sqlx::query(installed.outbox.cancel.clone()).bind(id).persistent(false);
+        if execute(db, CALL, delete).await? > 0 {
             return Ok(Cancellation::Cancelled);
         }
-        Ok(missed(self.find(CALL, &[id]).await?.as_ref()))
+        Ok(missed(find(db, CALL, &installed, &[id]).await?.as_ref()))
     }
 
     fn insert(
         &self,
+        db: &PgConnection,
         sql: SqlStr,
         events: &[Event],
     ) -> Result<Query<'static, Postgres, PgArguments>, StoreError> {
-        if PgTransactionManager::get_transaction_depth(self.db) == 0 {
+        if PgTransactionManager::get_transaction_depth(db) == 0 {
             return Err(not_in_transaction());
         }
         let mut columns = Columns::default();
@@ -87,25 +90,30 @@ impl<'a> Producer<'a> {
             .bind(columns.native)
             .bind(columns.payload)
             .bind(columns.occurred_at)
-            .persistent(self.named_statements))
+            .persistent(self.inbox.options().named_statements))
     }
+}
 
-    /// Returns the number of affected rows.
-    async fn execute(
-        &mut self,
-        call: &'static str,
-        query: Query<'_, Postgres, PgArguments>,
-    ) -> Result<u64, StoreError> {
-        let result = query.execute(&mut *self.db).await;
-        Ok(result.map_err(|source| fault::error(fault::of_statement(&source), call, source))?.rows_affected())
-    }
+/// Returns the number of affected rows.
+async fn execute(
+    db: &mut PgConnection,
+    call: &'static str,
+    query: Query<'_, Postgres, PgArguments>,
+) -> Result<u64, StoreError> {
+    let result = query.execute(db).await;
+    Ok(result.map_err(|source| fault::error(fault::of_statement(&source), call, source))?.rows_affected())
+}
 
-    /// Returns one of the ids that the outbox has.
-    async fn find(&mut self, call: &'static str, ids: &[&str]) -> Result<Option<String>, StoreError> {
-        let query = sqlx::query_scalar(self.installed.outbox.find.clone()).bind(ids).persistent(false);
-        let found = query.fetch_optional(&mut *self.db).await;
-        found.map_err(|source| fault::error(fault::of_statement(&source), call, source))
-    }
+/// Returns one of the ids that the outbox has.
+async fn find(
+    db: &mut PgConnection,
+    call: &'static str,
+    installed: &Installation,
+    ids: &[&str],
+) -> Result<Option<String>, StoreError> {
+    let query = sqlx::query_scalar(installed.outbox.find.clone()).bind(ids).persistent(false);
+    let found = query.fetch_optional(db).await;
+    found.map_err(|source| fault::error(fault::of_statement(&source), call, source))
 }
 
 #[derive(Default)]
@@ -128,7 +136,8 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn push(&mut self, event: &'a Event) -> Result<(), StoreError> {
-        let (message, (headers, native)) = (event.message(), encode_headers(event)?);
+        let message = event.message();
+        let (headers, native) = encode_headers(event)?;
         self.event_id.push(event.id().as_str());
         self.aggregate_id.push(message.aggregate_id.as_deref());
         self.sequence.push(event.sequence());

@@ -11,58 +11,61 @@ use sqlx_core::transaction::TransactionManager;
 
 use super::super::fault;
 use super::super::file::database_path;
+use super::SqliteOutbox;
 use super::statements::Statements;
 use crate::outbox_sql::Statement;
 use crate::row::not_in_transaction;
 use crate::scheduler::{missed, require_unused};
 
-pub(super) async fn run(
-    db: &mut SqliteConnection,
-    sql: &Statements,
-    events: &[Event],
-) -> Result<(), StoreError> {
-    require_transaction(db)?;
-    for event in events {
-        execute(db, "appending events", sql.producer.append(event)?).await?;
+impl SqliteOutbox {
+    pub(super) async fn append_events(
+        &self,
+        db: &mut SqliteConnection,
+        events: &[Event],
+    ) -> Result<(), StoreError> {
+        require_transaction(db)?;
+        for event in events {
+            execute(db, "appending events", self.sql.producer.append(event)?).await?;
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-pub(super) async fn schedule(
-    db: &mut SqliteConnection,
-    sql: &Statements,
-    events: &[Event],
-    not_before: SystemTime,
-) -> Result<(), StoreError> {
-    const CALL: &str = "scheduling events";
-    require_transaction(db)?;
-    let statements: Result<Vec<_>, _> =
-        events.iter().map(|event| sql.producer.schedule(event, not_before)).collect();
-    // A deferred transaction that has read fails at once if there is another writer, whatever its busy timeout.
-    if !events.is_empty()
-        && let Err(source) = sqlx::query(sql.lock.clone()).execute(&mut *db).await
-    {
-        return Err(error(db, CALL, source).await);
+    pub(super) async fn schedule_events(
+        &self,
+        db: &mut SqliteConnection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        const CALL: &str = "scheduling events";
+        require_transaction(db)?;
+        let statements: Result<Vec<_>, _> =
+            events.iter().map(|event| self.sql.producer.schedule(event, not_before)).collect();
+        // A deferred transaction that has read fails at once if there is another writer, whatever its busy timeout.
+        if !events.is_empty()
+            && let Err(source) = sqlx::query(self.sql.lock.clone()).execute(&mut *db).await
+        {
+            return Err(error(db, CALL, source).await);
+        }
+        for event in events {
+            require_unused(find(db, CALL, &self.sql, event.id().as_str()).await?.as_ref())?;
+        }
+        for statement in statements? {
+            execute(db, CALL, statement).await?;
+        }
+        Ok(())
     }
-    for event in events {
-        require_unused(find(db, CALL, sql, event.id().as_str()).await?.as_ref())?;
-    }
-    for statement in statements? {
-        execute(db, CALL, statement).await?;
-    }
-    Ok(())
-}
 
-pub(super) async fn cancel(
-    db: &mut SqliteConnection,
-    sql: &Statements,
-    id: &str,
-) -> Result<Cancellation, StoreError> {
-    const CALL: &str = "cancelling an event";
-    if execute(db, CALL, sql.producer.cancel(id)).await? > 0 {
-        return Ok(Cancellation::Cancelled);
+    pub(super) async fn cancel_event(
+        &self,
+        db: &mut SqliteConnection,
+        id: &str,
+    ) -> Result<Cancellation, StoreError> {
+        const CALL: &str = "cancelling an event";
+        if execute(db, CALL, self.sql.producer.cancel(id)).await? > 0 {
+            return Ok(Cancellation::Cancelled);
+        }
+        Ok(missed(find(db, CALL, &self.sql, id).await?.as_ref()))
     }
-    Ok(missed(find(db, CALL, sql, id).await?.as_ref()))
 }
 
 fn require_transaction(db: &SqliteConnection) -> Result<(), StoreError> {
