@@ -121,7 +121,7 @@ impl Admin {
         }
     }
 
-    /// Lists at most `limit` failed events after a position for which `is_wanted` holds, in insertion order.
+    /// Lists at most `limit` failed events, in insertion order.
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.
@@ -131,45 +131,29 @@ impl Admin {
     pub async fn failed_events(
         &self,
         filter: &OutboxFilter,
-        after: i64,
         limit: usize,
-        is_wanted: impl Fn(&OutboxEntry) -> bool,
     ) -> Result<Vec<OutboxEntry>, StoreError> {
-        let mut found = Vec::new();
-        let collect = |entry: OutboxEntry| {
-            found.extend(Some(entry).filter(&is_wanted));
-            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        if limit > 0 {
-            self.scan_failed(filter, after, limit.min(BATCH), collect).await?;
+        if limit == 0 {
+            return Ok(Vec::new());
         }
-        Ok(found)
+        self.outbox.discard(&dry_run_of_failed(filter, limit)).await
     }
 
-    /// Passes the failed events after a position to `visit`, in insertion order. Only a dry run can continue from a position.
+    /// Passes the failed events to `visit`, in insertion order.
     async fn scan_failed(
         &self,
         filter: &OutboxFilter,
-        after: i64,
-        first_batch: usize,
         mut visit: impl FnMut(OutboxEntry) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let mut batch = Batch { filter: filter.clone(), after, limit: first_batch, dry_run: true };
-        batch.filter.status = Some(Status::Failed);
-        // A custom store may ignore these fields.
-        let is_named = |entry: &OutboxEntry| {
-            filter.ids.as_ref().is_none_or(|ids| ids.contains(&entry.id))
-                && filter.positions.as_ref().is_none_or(|positions| positions.contains(&entry.position))
-        };
+        let mut batch = dry_run_of_failed(filter, BATCH);
         loop {
             let entries = self.outbox.discard(&batch).await?;
             let next = next_position(&entries, &batch);
-            let (ControlFlow::Continue(()), Some(next)) =
-                (entries.into_iter().filter(is_named).try_for_each(&mut visit), next)
-            else {
-                return Ok(());
-            };
-            (batch.after, batch.limit) = (next, BATCH);
+            let visited = entries.into_iter().try_for_each(&mut visit);
+            match next {
+                Some(next) if visited.is_continue() => batch.after = next,
+                _ => return Ok(()),
+            }
         }
     }
 
@@ -186,7 +170,7 @@ impl Admin {
             selection.add(&entry);
             ControlFlow::Continue(())
         };
-        self.scan_failed(filter, 0, BATCH, count).await?;
+        self.scan_failed(filter, count).await?;
         Ok(selection)
     }
 
@@ -213,7 +197,7 @@ impl Admin {
             ids.push(entry.id);
             ControlFlow::Continue(())
         };
-        self.scan_failed(filter, 0, BATCH, collect).await?;
+        self.scan_failed(filter, collect).await?;
         if current != selection {
             let what = "nothing was changed, because the failed events are no longer those that were counted; select them again";
             return Err(StoreError::new(Fault::Refused, what));
@@ -247,6 +231,13 @@ impl Admin {
         recording.discards.withdraw(&numbers, |index| kept[index]).await;
         result
     }
+}
+
+/// Reads failed events. Unlike a list, a dry run can continue from a position.
+fn dry_run_of_failed(filter: &OutboxFilter, limit: usize) -> Batch {
+    let mut batch = Batch { filter: filter.clone(), after: 0, limit, dry_run: true };
+    batch.filter.status = Some(Status::Failed);
+    batch
 }
 
 /// Where the next batch begins, unless this one was the last.

@@ -27,8 +27,7 @@ struct Event {
     entry: OutboxEntry,
     fields: Vec<(&'static str, String)>,
     is_scheduled: bool,
-    /// `None` if the store cannot read a scheduled event's message.
-    content: Option<Content>,
+    message: Content,
 }
 
 fn not_found() -> PageError {
@@ -38,14 +37,14 @@ fn not_found() -> PageError {
 }
 
 /// Returns the event, its message and whether it is scheduled.
-async fn find(session: &Session, id: &str) -> Result<(OutboxEntry, Option<Message>, bool), PageError> {
+async fn find(session: &Session, id: &str) -> Result<(OutboxEntry, Message, bool), PageError> {
     let (outbox, mut filter) = (session.admin().outbox(), OutboxFilter::default());
     filter.id = Some(id.to_owned());
     // Before the outbox, so that an event that a relay moves meanwhile is found.
     let (scheduled, message) = tokio::join!(outbox.list_scheduled(&filter, 1), outbox.show_scheduled(id));
     Ok(match outbox.show(id).await? {
-        Some((entry, message)) => (entry, Some(message), false),
-        None => (scheduled?.pop().ok_or_else(not_found)?, message?, true),
+        Some((entry, message)) => (entry, message, false),
+        None => (scheduled?.pop().ok_or_else(not_found)?, message?.ok_or_else(not_found)?, true),
     })
 }
 
@@ -67,14 +66,14 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
         layout: Layout::new(&session, "outbox", &id),
         status: if is_scheduled { SCHEDULED } else { status(&entry.status) },
         is_scheduled,
-        fields: fields(own.into_iter().chain(message.iter().flat_map(envelope))),
-        content: message.map(|message| Content::new(&message, link("event-body", &[("id", &id)]))),
+        fields: fields(own.into_iter().chain(envelope(&message))),
+        message: Content::new(&message, link("event-body", &[("id", &id)])),
         entry,
     }))
 }
 
 pub(super) async fn body(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
-    Ok(download(&find(&session, &id).await?.1.ok_or_else(not_found)?))
+    Ok(download(&find(&session, &id).await?.1))
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "templates pass references")]

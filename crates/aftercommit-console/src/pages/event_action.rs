@@ -71,7 +71,7 @@ pub(super) async fn confirm(
     let key = format!("select {filter:?}");
     let read = async move {
         let selection = admin.select_events(&filter).await?;
-        Ok(Preview { selection, checked: admin.failed_events(&filter, 0, checked, |_| true).await? })
+        Ok(Preview { selection, checked: admin.failed_events(&filter, checked).await? })
     };
     let preview = session.console.reads.get(key, read).await?.current();
     let (verb, count) =

@@ -53,7 +53,6 @@ pub(crate) struct Context {
     pub(crate) policy: Policy,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) settler: Arc<Settler>,
-    /// Set if the failure tables can be used.
     pub(crate) storage: Arc<Storage>,
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) batch_size: BatchSize,

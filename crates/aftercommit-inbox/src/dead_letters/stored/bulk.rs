@@ -120,10 +120,6 @@ impl Run<'_> {
         for (entry @ FailureEntry { row, letter, source, .. }, objection) in
             batch.iter().zip(self.objections(batch).await?)
         {
-            // A custom store may ignore this field.
-            if self.query.rows.as_ref().is_some_and(|rows| !rows.contains(row)) {
-                continue;
-            }
             let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
             let objection = objection.or_else(|| self.bulk.kept.get(row).copied());
             let outcome = self.bulk.decide(objection, key, &mut self.blocked);
