@@ -36,18 +36,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::chain;
-use aftercommit_core::{BoxFuture, ConsumerName, StoreError};
+use aftercommit_core::{BoxFuture, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::dead_letters::StoredFailures;
 use aftercommit_inbox::driver::InboxAdmin;
+use aftercommit_inbox::driver::admin::Role;
 use aftercommit_inbox::driver::control::ConsumerControl;
 use aftercommit_inbox::driver::dead_letters::FailureAdmin;
-use aftercommit_outbox::driver::Backlog;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use parking_lot::Mutex;
 use time::OffsetDateTime;
 
-use aftercommit_inbox::driver::admin::Role;
 pub use operation::{Operation, Operator};
 pub use rebuild::Rebuild;
 
@@ -150,17 +149,6 @@ impl Admin {
         &*self.control
     }
 
-    /// As [`OutboxStore::backlog`]. It reads every unpublished event.
-    ///
-    /// # Errors
-    /// [`StoreError`] if the query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn backlog(&self) -> Result<Backlog, StoreError> {
-        self.outbox.current_backlog().await
-    }
-
     /// Returns the database's time, in one request that reads no table.
     ///
     /// # Errors
@@ -182,22 +170,11 @@ impl std::fmt::Debug for Admin {
 /// The part of [`InboxStore`] that does not depend on the driver's types.
 trait Inbox: InboxAdmin {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
-    fn last_pruned<'a>(
-        &'a self,
-        consumer: &'a ConsumerName,
-    ) -> BoxFuture<'a, Result<Option<OffsetDateTime>, StoreError>>;
 }
 
 impl<S: InboxStore + InboxAdmin> Inbox for S {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         self.check()
-    }
-
-    fn last_pruned<'a>(
-        &'a self,
-        consumer: &'a ConsumerName,
-    ) -> BoxFuture<'a, Result<Option<OffsetDateTime>, StoreError>> {
-        self.pruned_through(consumer)
     }
 }
 
@@ -205,7 +182,6 @@ impl<S: InboxStore + InboxAdmin> Inbox for S {
 trait Outbox: OutboxAdmin {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
     fn current_time(&self) -> BoxFuture<'_, Result<OffsetDateTime, StoreError>>;
-    fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>>;
 }
 
 impl<S: OutboxStore + OutboxAdmin> Outbox for S {
@@ -215,9 +191,5 @@ impl<S: OutboxStore + OutboxAdmin> Outbox for S {
 
     fn current_time(&self) -> BoxFuture<'_, Result<OffsetDateTime, StoreError>> {
         self.now()
-    }
-
-    fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>> {
-        self.backlog()
     }
 }

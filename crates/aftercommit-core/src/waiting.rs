@@ -47,18 +47,11 @@ impl<T, I: Copy + Ord> Waiting<T, I> {
     /// # Errors
     /// If nothing is available now, returns the time at which the next held item is due, if any.
     pub fn take(&mut self, max: usize, now: I) -> Result<Vec<T>, Option<I>> {
-        self.take_fresh(max, max, now)
+        self.take_admitted(max, max, now, |_| true)
     }
 
-    /// Like [`take`](Self::take), but removes at most `fresh` ready items. Held items already occupy a prefetch slot.
-    ///
-    /// # Errors
-    /// As [`take`](Self::take).
-    pub fn take_fresh(&mut self, max: usize, fresh: usize, now: I) -> Result<Vec<T>, Option<I>> {
-        self.take_admitted(max, fresh, now, |_| true)
-    }
-
-    /// Like [`take_fresh`](Self::take_fresh), but stops at the first ready item for which `admit` returns `false`.
+    /// Like [`take`](Self::take), but removes at most `fresh` ready items, and stops at the first for which `admit` returns
+    /// `false`. Held items already occupy a prefetch slot.
     ///
     /// # Errors
     /// As [`take`](Self::take).
@@ -114,10 +107,10 @@ mod tests {
         waiting.put("a");
         waiting.put("b");
         waiting.hold("x", 1);
-        assert_eq!(waiting.take_fresh(9, 0, 0), Err(Some(1)));
-        assert_eq!(waiting.take_fresh(9, 1, 1), Ok(vec!["x", "a"]));
+        assert_eq!(waiting.take_admitted(9, 0, 0, |_| true), Err(Some(1)));
+        assert_eq!(waiting.take_admitted(9, 1, 1, |_| true), Ok(vec!["x", "a"]));
         assert_eq!(waiting.ready(), 1);
-        assert_eq!(waiting.take_fresh(9, 0, 1), Err(None));
+        assert_eq!(waiting.take_admitted(9, 0, 1, |_| true), Err(None));
     }
 
     #[test]

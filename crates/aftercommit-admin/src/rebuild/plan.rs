@@ -40,7 +40,7 @@ impl Plan {
                 whole_log(record, broker.history(&subscription).await?).map_err(RebuildError::Refused)?;
             sources.push((subscription, log));
         }
-        if admin.inbox.last_pruned(&rebuild.consumer).await?.is_some() {
+        if admin.failure_admin.pruned_through(&rebuild.consumer).await?.is_some() {
             return Err(refused(
                 "its inbox has been pruned, so it does not show which messages have appended events",
             ));
