@@ -37,7 +37,7 @@ pub(crate) use summary::{Incomplete, Summary};
 pub(crate) use taking::Taking;
 
 use crate::store::InboxStore;
-use inbox::{AnyInbox, StoreInbox};
+use inbox::Inbox;
 use reader::Reader;
 
 pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
@@ -61,21 +61,18 @@ const MEMORY_BUDGET: usize = 1 << 30;
 /// #     store: impl aftercommit_inbox::InboxStore,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// use aftercommit_core::FailureClass;
-/// use aftercommit_inbox::dead_letters::{DeadLetters, DeadLetterFilter};
+/// use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, DeadLetters};
 ///
-/// let letters = DeadLetters::new(broker, subscription).inbox(store);
-/// let mut taking = letters.take(&DeadLetterFilter::new().class(FailureClass::Invariant)).await?;
-/// while let Some(letter) = taking.next().await? {
-///     letter.replay().await?;
-/// }
-/// taking.close().await?;
+/// let dead_letters = DeadLetters::new(broker, subscription).inbox(store);
+/// let filter = DeadLetterFilter::new().class(FailureClass::Invariant);
+/// let summary = dead_letters.run(&filter, &Bulk::replay(), |_, _, _| {}).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
 pub struct DeadLetters {
     broker: Arc<dyn Broker>,
     pub(crate) subscription: Subscription,
-    inbox: Option<Arc<dyn AnyInbox>>,
+    inbox: Option<Inbox>,
     retention: Duration,
     idle_timeout: Duration,
     max_skipped: u16,
@@ -104,7 +101,7 @@ impl DeadLetters {
     /// attempts of replayed messages. Without it, neither happens.
     #[must_use]
     pub fn inbox<S: InboxStore>(mut self, store: S) -> Self {
-        self.inbox = Some(Arc::new(StoreInbox { store, consumer: self.subscription.consumer.clone() }));
+        self.inbox = Some(Inbox { store: Arc::new(store), consumer: self.subscription.consumer.clone() });
         self
     }
 

@@ -1,41 +1,25 @@
 //! The inbox queries that a replay needs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId};
-use async_trait::async_trait;
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
 
 use super::{DeadLetter, Objection, objection};
 use crate::dead_letters::stored::retry_conflicts;
-use crate::store::{InboxStore, Session as _, StoreError};
+use crate::store::erased::AnyStore;
 
-/// A type-erased inbox of one consumer.
-#[async_trait]
-pub(super) trait AnyInbox: Send + Sync {
-    async fn check(&self) -> Result<(), StoreError>;
-    /// Returns a result for each dead letter.
-    async fn objections(
-        &self,
-        letters: &[&DeadLetter],
-        retention: Duration,
-    ) -> Result<Vec<Option<Objection>>, StoreError>;
-    /// Deletes the attempts of both, so that a replayed message has all of its own, and the leases of the discarded ones.
-    async fn reset(&self, replayed: &[&DeadLetter], discarded: &[&DeadLetter]) -> Result<(), StoreError>;
-}
-
-pub(super) struct StoreInbox<S> {
-    pub(super) store: S,
+/// The inbox of one consumer.
+#[derive(Clone)]
+pub(super) struct Inbox {
+    pub(super) store: Arc<dyn AnyStore>,
     pub(super) consumer: ConsumerName,
 }
 
-#[async_trait]
-impl<S: InboxStore> AnyInbox for StoreInbox<S> {
-    async fn check(&self) -> Result<(), StoreError> {
-        self.store.check().await
-    }
-
-    async fn objections(
+impl Inbox {
+    /// Returns a result for each dead letter.
+    pub(super) async fn objections(
         &self,
         letters: &[&DeadLetter],
         retention: Duration,
@@ -54,7 +38,12 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
         Ok(objections.collect())
     }
 
-    async fn reset(&self, replayed: &[&DeadLetter], discarded: &[&DeadLetter]) -> Result<(), StoreError> {
+    /// Deletes the attempts of both, so that a replayed message has all of its own, and the leases of the discarded ones.
+    pub(super) async fn reset(
+        &self,
+        replayed: &[&DeadLetter],
+        discarded: &[&DeadLetter],
+    ) -> Result<(), StoreError> {
         let Self { store, consumer } = self;
         let Some(all) = ids(&[replayed, discarded].concat()) else { return Ok(()) };
         retry_conflicts(|| async { store.open().await?.forget_attempts_of(consumer, &all).await }).await?;

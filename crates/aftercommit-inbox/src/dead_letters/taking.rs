@@ -304,7 +304,7 @@ impl DeadLetters {
     /// Cancel safe.
     pub async fn take(&self, filter: &DeadLetterFilter) -> Result<Taking, DeadLetterError> {
         if let Some(inbox) = &self.inbox {
-            inbox.check().await?;
+            inbox.store.check().await?;
         }
         let publisher = self.broker.publisher().await?;
         let dead_letters = self.clone();

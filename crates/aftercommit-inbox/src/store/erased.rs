@@ -67,6 +67,7 @@ erased_trait! {
         fn record_start<'a>(self: &'a mut Self, consumer: Name<'a>, id: &'a MessageId) -> Call<'a, u32>;
         fn record_first_starts<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, Vec<bool>>;
         fn forget_starts_of<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, ()>;
+        fn forget_attempts_of<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, ()>;
         fn record_dead_letter<'a>(self: &'a mut Self, consumer: Name<'a>, id: &'a MessageId) -> Call<'a, ()>;
         fn failures(self: &mut Self) -> &mut dyn FailureSession;
         fn expires_at(self: &Self) -> Option<Instant>;
