@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
 use aftercommit_core::driver::inert;
+use aftercommit_core::{StoreError, Subscription};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -17,14 +17,14 @@ use super::poller::MAX_LEASE;
 use super::{
     FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State, Trigger, Unfinished,
 };
+use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
-use crate::dead_letters::stored::StoredFailures;
+use crate::dead_letters::{DEFAULT_RETENTION, StoredFailures};
+use crate::handler::mode::Mode;
+use crate::panic::catch;
 
 /// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
 const MAX_PROVISIONAL: usize = 1000;
-
-/// See [`Handler::has_route`](crate::Handler::has_route).
-pub(crate) type HasRoute = Box<dyn Fn(&MissingRoute) -> bool + Send + Sync>;
 
 pub(crate) struct AutoReplays {
     store: Arc<dyn FailureStore>,
@@ -33,7 +33,7 @@ pub(crate) struct AutoReplays {
     retry_time: Duration,
     admin: StoredFailures,
     control: Arc<dyn ConsumerControl>,
-    has_route: HasRoute,
+    mode: Arc<Mode>,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
     /// Notified when a lane has stored one.
@@ -58,28 +58,29 @@ pub(super) struct Triggered {
 }
 
 impl AutoReplays {
-    pub(crate) fn new(
-        store: Arc<dyn FailureStore>,
-        scope: Scope,
-        retry_time: Duration,
-        admin: StoredFailures,
-        control: Arc<dyn ConsumerControl>,
-        has_route: HasRoute,
+    pub(super) fn new(
+        consumer: &AnyConsumer,
+        store: &Arc<dyn FailureStore>,
+        scope: &Scope,
+        subscription: &Subscription,
     ) -> Self {
+        let retention = consumer.retention_age().unwrap_or(DEFAULT_RETENTION);
         Self {
-            store,
-            scope,
-            retry_time,
-            admin,
-            control,
-            has_route,
+            store: Arc::clone(store),
+            scope: scope.clone(),
+            retry_time: subscription.retry.longest(),
+            admin: StoredFailures::of(consumer.store.failure_admin()).retention(retention),
+            control: consumer.store.consumer_control(),
+            mode: Arc::clone(&consumer.mode),
             provisional: Mutex::default(),
             stored: Notify::new(),
         }
     }
 
     pub(crate) fn lacks(&self, route: &MissingRoute) -> bool {
-        !(self.has_route)(route)
+        let has_route = catch(|| self.mode.has_route(route.event_type.as_deref(), route.version.as_deref()));
+        // After a panic, the route counts as missing, which runs nothing.
+        !has_route.unwrap_or(false)
     }
 
     /// When the latest successful call of any instance began. `own` is the one that this instance knows.

@@ -10,13 +10,11 @@ use super::auto_replays::AutoReplays;
 use super::blocked_keys::BlockedKeys;
 use super::delivery::KeyLease;
 use super::schedule::Schedule;
-use super::{DueRow, FailureStore, LeasedKey, MissingRoute, Scope, stored_rows};
+use super::{DueRow, FailureStore, LeasedKey, Scope, stored_rows};
 use crate::consumer::AnyConsumer;
 use crate::convert::set_ordering_key;
-use crate::dead_letters::stored::StoredFailures;
 use crate::error::ConsumerError;
 use crate::lease::new_token;
-use crate::panic::catch;
 use crate::settings::Settings;
 
 /// The state that one subscription's lanes and poller share.
@@ -60,7 +58,8 @@ impl Storage {
         let mut scope = Scope::of(subscription);
         scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
         let is_test = settings.hooks.test.is_some();
-        let auto_replays = (!is_test).then(|| Arc::new(auto_replays(consumer, &store, &scope, subscription)));
+        let auto_replays =
+            (!is_test).then(|| Arc::new(AutoReplays::new(consumer, &store, &scope, subscription)));
         Ok(Self {
             store,
             scope,
@@ -81,32 +80,6 @@ impl Storage {
     pub(crate) fn stores(&self, deliveries: &[Delivery]) -> bool {
         self.stores_failures || stored_rows(deliveries).next().is_some()
     }
-}
-
-fn auto_replays(
-    consumer: &AnyConsumer,
-    store: &Arc<dyn FailureStore>,
-    scope: &Scope,
-    subscription: &Subscription,
-) -> AutoReplays {
-    let mut admin = StoredFailures::of(consumer.store.failure_admin());
-    if let Some(age) = consumer.retention_age() {
-        admin = admin.retention(age);
-    }
-    let mode = Arc::clone(&consumer.mode);
-    let has_route = Box::new(move |route: &MissingRoute| {
-        // After a panic, the route counts as missing, which runs nothing.
-        catch(|| mode.has_route(route.event_type.as_deref(), route.version.as_deref())).unwrap_or(false)
-    });
-    let control = consumer.store.consumer_control();
-    AutoReplays::new(
-        Arc::clone(store),
-        scope.clone(),
-        subscription.retry.longest(),
-        admin,
-        control,
-        has_route,
-    )
 }
 
 fn key_function(scope: &Scope, settings: &Settings) -> Option<(String, DeriveKeys)> {
