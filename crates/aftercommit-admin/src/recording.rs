@@ -10,7 +10,7 @@ use aftercommit_inbox::dead_letters::{Bulk, Outcome};
 use aftercommit_inbox::driver::audit::{DiscardLog, Progress, Status};
 use aftercommit_inbox::driver::control::ConsumerControl;
 use aftercommit_inbox::driver::dead_letters::{Objection, retry_conflicts};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -99,17 +99,17 @@ impl Recording {
             Outcome::Kept(_) => "failed again during the run",
             _ => "not changed because of an error",
         };
-        *self.counts().kept.entry(reason).or_default() += 1;
+        *self.counts.lock().kept.entry(reason).or_default() += 1;
     }
 
     /// Adds to the number of changed items.
     pub fn add_changed(&self, items: u64) {
-        self.counts().changed += items;
+        self.counts.lock().changed += items;
     }
 
     /// Sets the number of changed items.
     pub fn set_changed(&self, items: u64) {
-        self.counts().changed = items;
+        self.counts.lock().changed = items;
     }
 
     /// Runs the change, records its progress every second, and then its result. A failure to record those is only logged.
@@ -156,17 +156,13 @@ impl Recording {
     }
 
     fn progress(&self, status: Status, error: Option<String>) -> Progress {
-        let (counts, mut progress) = (self.counts(), Progress::default());
+        let (counts, mut progress) = (self.counts.lock(), Progress::default());
         (progress.status, progress.changed, progress.kept) =
             (status, counts.changed, counts.kept.values().sum());
         let reasons = counts.kept.iter().map(|(reason, count)| format!("{count} {reason}"));
         let warning = self.discards.warning().map(str::to_owned);
         progress.note = Vec::from_iter(reasons.chain(warning).chain(error)).join("; ");
         progress
-    }
-
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock()
     }
 }
 

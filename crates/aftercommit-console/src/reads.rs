@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, StoreError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
@@ -116,19 +116,15 @@ impl Reads {
 
     /// Forgets all results, which a change has outdated.
     pub(crate) fn clear(&self) {
-        self.slots().clear();
+        self.slots.lock().clear();
     }
 
     fn slot(&self, key: String) -> watch::Sender<Slot> {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         if slots.len() >= MAX_RESULTS && !slots.contains_key(&key) {
             slots.retain(|_, slot| slot.borrow().is_running);
         }
         slots.entry(key).or_default().clone()
-    }
-
-    fn slots(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<Slot>>> {
-        self.slots.lock()
     }
 }
 

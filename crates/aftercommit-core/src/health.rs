@@ -37,12 +37,12 @@ impl Signal {
 
     /// Marks the component as healthy.
     pub fn set_up(&self) {
-        self.write(None);
+        *self.down.lock() = None;
     }
 
     /// Marks the component as unhealthy. The reason must not contain secrets.
     pub fn set_down(&self, reason: impl Into<String>) {
-        self.write(Some(reason.into()));
+        *self.down.lock() = Some(reason.into());
     }
 
     /// Returns `true` if the component is healthy.
@@ -55,10 +55,6 @@ impl Signal {
     #[must_use]
     pub fn reason(&self) -> Option<String> {
         self.down.lock().clone()
-    }
-
-    fn write(&self, state: Option<String>) {
-        *self.down.lock() = state;
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 use aftercommit_core::driver::backoff::delay;
 use aftercommit_core::{Publisher, Signal};
 use metrics::Counter;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
@@ -156,16 +156,16 @@ impl Sender {
     /// Waits for a permit, backing off while the broker is unresponsive. Cancel safe.
     pub(crate) async fn permit(&self) -> SendPermit {
         loop {
-            if self.isolation().remaining == 0 {
+            if self.isolation.lock().remaining == 0 {
                 let permit = SendPermit::Shared { _guard: Arc::clone(&self.permits).read_owned().await };
                 // The previous permit holder may have started isolation.
-                if self.isolation().remaining == 0 {
+                if self.isolation.lock().remaining == 0 {
                     return permit;
                 }
                 continue;
             }
             let permit = SendPermit::Exclusive { _guard: Arc::clone(&self.permits).write_owned().await };
-            let isolation = *self.isolation();
+            let isolation = *self.isolation.lock();
             if let Some(step) = isolation.consecutive_failures.checked_sub(1) {
                 tokio::time::sleep(delay(step, INITIAL_BACKOFF, MAX_BACKOFF)).await;
             }
@@ -178,14 +178,14 @@ impl Sender {
     /// Updates the health signal and isolation state from publish outcomes.
     pub(crate) fn observe(&self, is_isolated: bool, outcomes: &[PublishOutcome]) {
         let has_response = outcomes.iter().any(PublishOutcome::is_answered);
-        let mut isolation = self.isolation();
+        let mut isolation = self.isolation.lock();
         if has_response {
             isolation.last_response = Some(Instant::now());
         }
         let responded_recently = isolation.last_response.is_some_and(|at| at.elapsed() < STALL_THRESHOLD);
         let unanswered = outcomes.iter().find_map(PublishOutcome::unknown);
         if unanswered.is_some() {
-            *self.unanswered_at() = Instant::now();
+            *self.unanswered_at.lock() = Instant::now();
         }
         match unanswered {
             _ if has_response => self.signal.set_up(),
@@ -221,7 +221,7 @@ impl Sender {
 
     /// Reports an empty full scan. Isolation ends when no lane finds anything, because another relay has the suspects.
     pub(crate) fn nothing_is_due(&self, permit: &SendPermit, kind: LaneKind) {
-        let mut isolation = self.isolation();
+        let mut isolation = self.isolation.lock();
         if !permit.is_isolated() || isolation.consecutive_failures > 0 {
             return;
         }
@@ -234,24 +234,16 @@ impl Sender {
 
     /// When the last publish was unanswered, if the broker counts as unavailable.
     pub(crate) fn last_failure(&self) -> Option<Instant> {
-        (!self.signal.is_up()).then(|| *self.unanswered_at())
+        (!self.signal.is_up()).then(|| *self.unanswered_at.lock())
     }
 
     /// Ends an outage and its backoff without a publish, unless another publish has failed since `last_failure`.
     pub(crate) fn end_outage(&self, last_failure: Instant) {
-        let mut isolation = self.isolation();
+        let mut isolation = self.isolation.lock();
         if self.last_failure() == Some(last_failure) {
             isolation.consecutive_failures = 0;
             self.signal.set_up();
         }
-    }
-
-    fn unanswered_at(&self) -> MutexGuard<'_, Instant> {
-        self.unanswered_at.lock()
-    }
-
-    fn isolation(&self) -> MutexGuard<'_, IsolationState> {
-        self.isolation.lock()
     }
 }
 

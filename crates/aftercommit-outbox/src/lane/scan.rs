@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Full scans may take one part in this many of the time.
@@ -52,7 +52,7 @@ impl ScanWindow {
 
     /// Returns how far back the next claim scans, or `None` for a full scan.
     pub(crate) fn newer_than(&self) -> Option<Duration> {
-        let mut shared = self.shared();
+        let mut shared = self.shared.lock();
         let rescans = self.rescan.0.load(Ordering::Relaxed);
         let is_rescan_requested = rescans != shared.rescans_seen;
         shared.rescans_seen = rescans;
@@ -67,7 +67,7 @@ impl ScanWindow {
     pub(crate) fn record_full_scan(&mut self, started: Instant, is_full: bool) {
         self.has_more = is_full;
         if !is_full {
-            self.shared().exhaustive_scan = Some((started, started.elapsed()));
+            self.shared.lock().exhaustive_scan = Some((started, started.elapsed()));
         }
     }
 
@@ -78,16 +78,17 @@ impl ScanWindow {
 
     /// How long the last full scan took if it was exhaustive, else zero.
     pub(crate) fn exhaustive_scan_took(&self) -> Duration {
-        self.shared().exhaustive_scan.filter(|_| !self.has_more).map(|(_, took)| took).unwrap_or_default()
+        self.shared
+            .lock()
+            .exhaustive_scan
+            .filter(|_| !self.has_more)
+            .map(|(_, took)| took)
+            .unwrap_or_default()
     }
 
     /// Forces a full scan.
     pub(crate) fn reset(&self) {
-        self.shared().exhaustive_scan = None;
-    }
-
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock()
+        self.shared.lock().exhaustive_scan = None;
     }
 }
 

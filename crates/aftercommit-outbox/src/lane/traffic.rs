@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::store::Claimed;
@@ -37,17 +37,13 @@ impl Traffic {
 
     pub(crate) fn record(&mut self) {
         self.own = Some(Instant::now());
-        *self.latest() = self.own;
+        *self.latest.lock() = self.own;
     }
 
     /// Returns the time until the next poll, or `None` if this lane need not poll quickly.
     pub(crate) fn interval(&self) -> Option<Duration> {
-        let idle_for = self.own.filter(|_| self.own == *self.latest())?.elapsed();
+        let idle_for = self.own.filter(|_| self.own == *self.latest.lock())?.elapsed();
         Some((idle_for / IDLE_RATIO).max(MIN_INTERVAL))
-    }
-
-    fn latest(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.latest.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicUsize;
 
 use aftercommit_core::{Destination, PublishError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug)]
@@ -61,16 +61,12 @@ impl Progress {
     }
 
     pub(crate) fn push(&self, outcome: PublishOutcome) {
-        self.outcomes().push(outcome);
+        self.outcomes.lock().push(outcome);
     }
 
     /// Takes the outcomes added since the last call.
     pub(crate) fn take(&self) -> Vec<PublishOutcome> {
-        std::mem::take(&mut *self.outcomes())
-    }
-
-    fn outcomes(&self) -> MutexGuard<'_, Vec<PublishOutcome>> {
-        self.outcomes.lock()
+        std::mem::take(&mut *self.outcomes.lock())
     }
 }
 

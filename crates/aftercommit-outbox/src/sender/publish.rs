@@ -78,7 +78,7 @@ impl Sender {
         progress.queued.fetch_sub(1, Ordering::Relaxed);
         // The event was claimed along with its aggregate, or the destination stalled after the claim.
         let is_stalled = !self.is_for_stalled && self.stalled.contains(&event.destination);
-        let must_isolate = !progress.is_isolated && self.isolation().remaining > 0;
+        let must_isolate = !progress.is_isolated && self.isolation.lock().remaining > 0;
         let is_late = progress.stop.is_cancelled() || !lease.covers(self.publish_timeout);
         if is_aborted.load(Ordering::Relaxed) || is_stalled || must_isolate || is_late {
             is_aborted.store(true, Ordering::Relaxed);

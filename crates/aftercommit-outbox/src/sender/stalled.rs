@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aftercommit_core::Destination;
 use aftercommit_core::driver::inert;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -54,7 +54,7 @@ impl Stall {
 
 impl StalledDestinations {
     pub(crate) fn all(&self) -> Vec<Place> {
-        let mut places = self.places();
+        let mut places = self.places.lock();
         places.retain(|_, stall| stall.waiting > 0 || Instant::now() < stall.expires_at);
         places.keys().cloned().collect()
     }
@@ -62,7 +62,7 @@ impl StalledDestinations {
     /// Logs the new stalls. Call only when the broker itself is known to be reachable.
     pub(crate) fn log_new(&self) {
         for (place, stall) in
-            self.places().iter_mut().filter(|(_, stall)| stall.is_unresponsive && !stall.is_logged)
+            self.places.lock().iter_mut().filter(|(_, stall)| stall.is_unresponsive && !stall.is_logged)
         {
             stall.is_logged = true;
             tracing::info!(target: LOG_TARGET, destination = %inert(&place), "destination is unresponsive; publishing its events separately until it recovers");
@@ -70,11 +70,11 @@ impl StalledDestinations {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.places().is_empty()
+        self.places.lock().is_empty()
     }
 
     pub(crate) fn contains(&self, destination: &Destination) -> bool {
-        self.places().keys().any(|place| place.covers(destination))
+        self.places.lock().keys().any(|place| place.covers(destination))
     }
 
     /// Waits until a destination is stalled. Cancel safe.
@@ -102,7 +102,7 @@ impl StalledDestinations {
 
     /// Changes the stall that covers a destination, which is added if necessary.
     fn update(&self, destination: &Destination, change: impl FnOnce(&mut Stall)) {
-        let mut places = self.places();
+        let mut places = self.places.lock();
         if let Some((_, stall)) = places.iter_mut().find(|(place, _)| place.covers(destination)) {
             return change(stall);
         }
@@ -127,12 +127,12 @@ impl StalledDestinations {
 
     /// Returns all destinations to the normal lanes.
     pub(crate) fn clear(&self) {
-        self.places().clear();
+        self.places.lock().clear();
     }
 
     /// Removes the destinations that gave each of these events a final result, and have no other publish in flight.
     pub(crate) fn remove_recovered(&self, events: &[Claimed], outcomes: &[PublishOutcome]) {
-        self.places().retain(|place, stall| {
+        self.places.lock().retain(|place, stall| {
             let was_sent_here = |outcome: &&PublishOutcome| {
                 outcome.is_sent() && place.covers(&events[outcome.index].destination)
             };
@@ -145,10 +145,6 @@ impl StalledDestinations {
             !has_recovered
         });
     }
-
-    fn places(&self) -> MutexGuard<'_, HashMap<Place, Stall>> {
-        self.places.lock()
-    }
 }
 
 /// A slow publish to a stalled destination.
@@ -159,7 +155,7 @@ pub(crate) struct Waiting<'a> {
 
 impl Waiting<'_> {
     pub(crate) fn end(self, is_answered: bool) {
-        self.stalled.places().retain(|place, stall| {
+        self.stalled.places.lock().retain(|place, stall| {
             // The stall may have been cleared and recorded again, hence the saturating subtraction.
             if !place.covers(self.destination) {
                 return true;
