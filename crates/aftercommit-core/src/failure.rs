@@ -71,6 +71,7 @@ impl fmt::Display for FailureClass {
 /// let error = anyhow::Error::from(Failure::invariant("no such order")).context("shipping");
 /// assert_eq!(Failure::from(error).class(), FailureClass::Invariant);
 /// ```
+#[derive(Debug)]
 pub struct Failure {
     class: FailureClass,
     stated: bool,
@@ -196,18 +197,6 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.class, self.reason)
-    }
-}
-
-impl fmt::Debug for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Failure")
-            .field("class", &self.class)
-            .field("stated", &self.stated)
-            .field("reason", &self.reason)
-            .field("source", &self.source)
-            .field("retry_delay", &self.retry_delay)
-            .finish()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Stores headers as JSON in a readable, lossless format, `[[name, type, value], …]`, and reads plain objects written
 //! by other programs.
 
-use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{HeaderValue, Headers};
@@ -90,10 +89,10 @@ fn write(value: &HeaderValue, depth: usize) -> Result<(&'static str, Value), Too
         HeaderValue::Decimal { scale, value } => ("decimal", json!([scale, value])),
         HeaderValue::Text(bytes) => match std::str::from_utf8(bytes) {
             Ok(text) => ("text", json!(text)),
-            Err(_) => ("text-hex", json!(hex(bytes))),
+            Err(_) => ("text-hex", json!(hex::encode(bytes))),
         },
         HeaderValue::ShortText(text) => ("short", json!(text)),
-        HeaderValue::Bytes(bytes) => ("bytes-hex", json!(hex(bytes))),
+        HeaderValue::Bytes(bytes) => ("bytes-hex", json!(hex::encode(bytes))),
         HeaderValue::Timestamp(seconds) => ("timestamp", json!(seconds)),
         HeaderValue::List(values) => ("list", list(values, depth + 1)?),
         HeaderValue::Table(headers) => ("table", table(headers, depth + 1)?),
@@ -144,31 +143,14 @@ fn read(kind: &str, value: &Value) -> Option<HeaderValue> {
             value: value.get(1)?.as_u64()?.try_into().ok()?,
         },
         "text" => HeaderValue::text(value.as_str()?),
-        "text-hex" => HeaderValue::Text(unhex(value.as_str()?)?),
+        "text-hex" => HeaderValue::Text(hex::decode(value.as_str()?).ok()?.into()),
         "short" => HeaderValue::ShortText(value.as_str()?.to_owned()),
-        "bytes-hex" => HeaderValue::Bytes(unhex(value.as_str()?)?),
+        "bytes-hex" => HeaderValue::Bytes(hex::decode(value.as_str()?).ok()?.into()),
         "timestamp" => HeaderValue::Timestamp(value.as_u64()?),
         "list" => HeaderValue::List(read_list(value)?),
         "table" => HeaderValue::Table(read_table(value)?),
         _ => return None,
     })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(|digit| DIGITS[usize::from(digit)] as char)
-        .collect()
-}
-
-fn unhex(text: &str) -> Option<Bytes> {
-    let digits: Option<Vec<u8>> =
-        text.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
-    let digits = digits?;
-    let (pairs, odd_digit) = digits.as_chunks();
-    odd_digit.is_empty().then(|| pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
 #[cfg(test)]

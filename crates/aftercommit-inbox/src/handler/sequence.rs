@@ -172,7 +172,7 @@ fn namespaced(namespace: &str, aggregate: &str) -> String {
     if name.len() <= MAX_AGGREGATE_ID && !name.contains('\0') {
         return name;
     }
-    Sha256::digest(name).iter().fold("sha256:".to_owned(), |hex, byte| format!("{hex}{byte:02x}"))
+    format!("sha256:{}", hex::encode(Sha256::digest(name)))
 }
 
 #[async_trait]
