@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use aftercommit_admin::driver::Recording;
 use aftercommit_admin::{Admin, Operation, Operator};
-use aftercommit_core::StoreError;
 use axum::extract::{FromRequestParts, OriginalUri, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -46,9 +45,11 @@ impl Session {
         &self,
         operation: &Operation<'_>,
         selected: Option<u64>,
-    ) -> Result<Recording, StoreError> {
+    ) -> Result<Recording, PageError> {
         let operator = Operator::new(&self.user.name, "console");
-        self.admin().record(&operator, operation, selected, self.console.stop.child_token()).await
+        let stop = self.console.stop.child_token();
+        let recording = self.admin().record(&operator, operation, selected, stop).await;
+        recording.map_err(|error| PageError::not_changed(self.admin(), error))
     }
 }
 

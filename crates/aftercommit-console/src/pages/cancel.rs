@@ -61,8 +61,7 @@ pub(super) async fn start(session: Session, checked: Checked<String>, form: Stri
         positions.split(',').map(str::parse).collect::<Result<_, _>>().map_err(PageError::invalid)?;
     let (count, admin) = (positions.len(), session.admin().clone());
     let recording =
-        session.record(&Operation::Events(EventAction::Cancel, &filter), Some(count as u64)).await;
-    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(&admin, error))?);
+        Arc::new(session.record(&Operation::Events(EventAction::Cancel, &filter), Some(count as u64)).await?);
     filter.positions = Some(positions);
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
         cancel(&admin, Batch::new(filter, count), ids, &recording).await

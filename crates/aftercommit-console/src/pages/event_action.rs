@@ -11,29 +11,13 @@ use serde::Deserialize;
 use super::event::destination;
 use super::outbox::Events;
 use super::{Layout, PageResult, audit, render};
-use crate::error::PageError;
 use crate::format::Number as _;
 use crate::request::{Checked, Exact, Params, Session, parse};
 
-#[derive(Clone, Copy, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    Retry,
-    Discard,
-}
-
 #[derive(Deserialize)]
 pub(super) struct Request {
-    action: Action,
-}
-
-impl Request {
-    const fn action(&self) -> EventAction {
-        match self.action {
-            Action::Retry => EventAction::Retry,
-            Action::Discard => EventAction::Discard,
-        }
-    }
+    /// Only a retry or a discard can be deserialized.
+    action: EventAction,
 }
 
 struct Preview {
@@ -59,12 +43,13 @@ struct Confirmation {
 
 pub(super) async fn confirm(
     session: Session,
-    Params(request): Params<Request>,
+    Params(Request { action }): Params<Request>,
     Exact(events): Exact<Events>,
     Checked(ids): Checked<String>,
 ) -> PageResult {
     session.require_changes()?;
-    let (action, mut filter, admin) = (request.action(), events.filter(), session.admin().clone());
+    let mut filter = events.filter();
+    let admin = session.admin().clone();
     let checked = ids.as_ref().map_or(0, Vec::len);
     filter.ids = ids;
     let (target, is_discard) = (Operation::Events(action, &filter).target(), action == EventAction::Discard);
@@ -84,16 +69,17 @@ pub(super) async fn confirm(
 
 pub(super) async fn start(
     session: Session,
-    Params(request): Params<Request>,
+    Params(Request { action }): Params<Request>,
     Exact(events): Exact<Events>,
     Checked(ids): Checked<String>,
     form: String,
 ) -> PageResult {
-    let (action, mut filter, selection, admin) =
-        (request.action(), events.filter(), parse::<EventSelection>(&form)?, session.admin().clone());
+    let selection: EventSelection = parse(&form)?;
+    let admin = session.admin().clone();
+    let mut filter = events.filter();
     filter.ids = ids;
-    let recording = session.record(&Operation::Events(action, &filter), Some(selection.count)).await;
-    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
+    let recording =
+        Arc::new(session.record(&Operation::Events(action, &filter), Some(selection.count)).await?);
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
         admin.change_selected_events(action, &filter, selection, &recording).await
     }))

@@ -168,8 +168,8 @@ pub(super) async fn start(
         "replay" => IfHandled::Replay,
         _ => return Err(PageError::invalid("the choice for handled messages is unknown")),
     };
-    let recording = session.record(&action.operation(&query, if_handled), Some(form.count as u64)).await;
-    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
+    let recording =
+        Arc::new(session.record(&action.operation(&query, if_handled), Some(form.count as u64)).await?);
     let bulk =
         if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
     let (mut bulk, admin) = (recording.attach(bulk), session.admin().clone());

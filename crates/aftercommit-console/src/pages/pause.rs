@@ -52,17 +52,16 @@ pub(super) async fn confirm(session: Session, Params(target): Params<Target>) ->
 pub(super) async fn pause(session: Session, Params(target): Params<Target>, form: String) -> PageResult {
     let (Form { reason }, (consumer, earlier)) = (parse(&form)?, target.known(&session).await?);
     let reason = given(reason.trim()).or(earlier.map(|pause| pause.reason)).unwrap_or_default();
-    let failed = |error| PageError::not_changed(session.admin(), error);
-    let recording =
-        session.record(&Operation::Pause(consumer.as_str(), &reason), None).await.map_err(failed)?;
-    session.admin().pause(&consumer, &reason, recording).await.map_err(failed)?;
+    let recording = session.record(&Operation::Pause(consumer.as_str(), &reason), None).await?;
+    let changed = session.admin().pause(&consumer, &reason, recording).await;
+    changed.map_err(|error| PageError::not_changed(session.admin(), error))?;
     Ok(Redirect::to("overview").into_response())
 }
 
 pub(super) async fn resume(session: Session, Params(target): Params<Target>) -> PageResult {
     let (consumer, _) = target.known(&session).await?;
-    let failed = |error| PageError::not_changed(session.admin(), error);
-    let recording = session.record(&Operation::Resume(consumer.as_str()), None).await.map_err(failed)?;
-    session.admin().resume(&consumer, recording).await.map_err(failed)?;
+    let recording = session.record(&Operation::Resume(consumer.as_str()), None).await?;
+    let changed = session.admin().resume(&consumer, recording).await;
+    changed.map_err(|error| PageError::not_changed(session.admin(), error))?;
     Ok(Redirect::to("overview").into_response())
 }
