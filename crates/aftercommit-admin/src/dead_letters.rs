@@ -1,10 +1,12 @@
-//! Finds overtaken dead letters, and dead-letters retries.
+//! The reports and audited changes of stored messages that [`Admin::failures`] does not have.
+
+pub(crate) mod sources;
 
 use std::collections::BTreeMap;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::dead_letters::{Query, State};
-use aftercommit_inbox::driver::dead_letters::{Objection, Span, retry_conflicts};
+use aftercommit_inbox::driver::dead_letters::{Detail, Objection, Span, retry_conflicts};
 use aftercommit_inbox::retention::MAX_AGE;
 
 use crate::Admin;
@@ -13,6 +15,20 @@ use crate::recording::Recording;
 const BATCH_ROWS: usize = 500;
 
 impl Admin {
+    /// Returns a message's rows in the failure table, in any state.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn stored_messages(&self, consumer: Option<&str>, id: &str) -> Result<Vec<Detail>, StoreError> {
+        let mut query = Query::default();
+        query.consumer = consumer.map(str::to_owned);
+        query.message_id = Some(id.to_owned());
+        self.failures.show_in_any_state(&query).await
+    }
+
     /// Returns the rows of the matching dead letters that a replay would apply after a newer message of their key
     /// ([`Objection::Overtaken`]), and those for which that is unknown ([`Objection::MaybeOvertaken`]). Pass them to
     /// [`Bulk::keep`](aftercommit_inbox::dead_letters::Bulk::keep) to leave them out. It reads every later dead letter of their keys.

@@ -3,10 +3,10 @@
 //! **This module is exempt from semver:** any release may change it.
 
 pub use crate::consumers::ConsumerReport;
+pub use crate::dead_letters::sources::UnreadSource;
 pub use crate::events::{EventAction, EventSelection};
 pub use crate::rebuild::{RebuildError, RebuildProgress};
 pub use crate::recording::Recording;
-pub use crate::sources::UnreadSource;
 pub use crate::trace::Trace;
 
 /// The database's startup checks and its status as findings, without a start.

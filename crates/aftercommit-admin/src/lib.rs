@@ -26,7 +26,6 @@ mod events;
 mod operation;
 mod rebuild;
 mod recording;
-mod sources;
 pub mod status;
 mod text;
 mod trace;

@@ -1,7 +1,6 @@
 //! Everything that the database records about one id.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter};
 use aftercommit_inbox::driver::dead_letters::Detail;
@@ -42,19 +41,6 @@ impl Admin {
             self.control.changes(&changes, MAX_CHANGES),
         );
         Trace { scheduled, outbox, stored, inbox, changes }
-    }
-
-    /// Returns a message's rows in the failure table, in any state.
-    ///
-    /// # Errors
-    /// [`StoreError`] if a query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: it only reads.
-    pub async fn stored_messages(&self, consumer: Option<&str>, id: &str) -> Result<Vec<Detail>, StoreError> {
-        let mut query = Query::default();
-        (query.consumer, query.message_id) = (consumer.map(str::to_owned), Some(id.to_owned()));
-        self.failures.show_in_any_state(&query).await
     }
 
     /// Returns a message's entries in the inbox, the most recent first.

@@ -13,8 +13,8 @@ use aftercommit_inbox::driver::failures::BLOCKED_AFTER;
 use time::OffsetDateTime;
 
 use super::{Backlogs, Finding, Kind, Reports, blocked};
+use crate::dead_letters::sources::UnreadSource;
 use crate::doctor::MIN_OVERDUE_SECONDS;
-use crate::sources::UnreadSource;
 use crate::text::{Age as _, Number as _, command};
 
 const MANY_WAITING: u64 = 1000;
