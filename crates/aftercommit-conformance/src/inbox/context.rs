@@ -1,18 +1,20 @@
 //! Setup and assertions shared by the inbox tests.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::future::Future;
-use std::ops::{Range, RangeInclusive};
+use std::ops::{Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use aftercommit_core::{
     BoxError, Broker, Destination, FailureStorage, HeaderValue, Message, Outgoing, PublishError, Publisher,
     RetryPolicy, Subscription,
 };
-use aftercommit_inbox::{Consumer, Handler, InboxStore};
+use aftercommit_inbox::{Consumer, Handler, InboxStore, Outcome};
 
 pub(crate) use super::consumer::{ConsumerSetup, TestConsumer, short_retries};
 use super::fixture::{Effect, InboxSandbox};
@@ -69,6 +71,13 @@ impl<S: InboxStore> TestContext<S> {
         self.probe_of(CONSUMER, plan)
     }
 
+    /// A handler that applies every message. The calls that `waits` selects first take one of the returned permits.
+    pub(crate) fn gated_probe(&self, waits: fn(&Call) -> bool) -> (Arc<Probe<S>>, Arc<Semaphore>) {
+        let permits = Arc::new(Semaphore::new(0));
+        let wait = Step::Wait(Arc::clone(&permits));
+        (self.probe(move |call| if waits(call) { wait.clone() } else { Step::Apply }), permits)
+    }
+
     pub(crate) fn probe_of(
         &self,
         consumer: &str,
@@ -111,7 +120,7 @@ impl<S: InboxStore> TestContext<S> {
 
     /// Starts a consumer on the default subscription, over its own connection.
     pub(crate) async fn start(&self, setup: ConsumerSetup<S>) -> Result<TestConsumer, BoxError> {
-        self.start_on(setup, self.sandbox.connect().await?, self.subscription.clone()).await
+        self.start_as(setup, self.subscription.clone()).await
     }
 
     /// Starts a consumer with a custom retry policy.
@@ -120,7 +129,15 @@ impl<S: InboxStore> TestContext<S> {
         setup: ConsumerSetup<S>,
         policy: RetryPolicy,
     ) -> Result<TestConsumer, BoxError> {
-        let subscription = self.subscription.clone().with_retry(policy);
+        self.start_as(setup, self.subscription.clone().with_retry(policy)).await
+    }
+
+    /// Starts a consumer on any subscription, over its own connection.
+    pub(crate) async fn start_as(
+        &self,
+        setup: ConsumerSetup<S>,
+        subscription: Subscription,
+    ) -> Result<TestConsumer, BoxError> {
         self.start_on(setup, self.sandbox.connect().await?, subscription).await
     }
 
@@ -162,6 +179,12 @@ impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn stop(&self, consumer: TestConsumer) -> TestResult {
         consumer.running.shut_down();
         Ok(self.within("the consumer to stop", consumer.running.ended()).await??)
+    }
+
+    /// Shuts a consumer down once the source is empty.
+    pub(crate) async fn stop_when_empty(&self, consumer: TestConsumer) -> TestResult {
+        self.until_empty().await?;
+        self.stop(consumer).await
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
@@ -266,6 +289,17 @@ impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn until_effects(&self, count: usize) -> TestResult {
         self.poll(&format!("{count} effects"), || async { Ok(self.database.effects().await?.len() >= count) })
             .await
+    }
+
+    /// Waits until the consumer's count of `outcome` is in `range`.
+    pub(crate) async fn until_outcome(
+        &self,
+        consumer: &TestConsumer,
+        outcome: Outcome,
+        range: impl RangeBounds<u64> + Debug,
+    ) -> TestResult {
+        let what = format!("{range:?} {outcome} messages");
+        self.within(&what, until(|| range.contains(&consumer.metrics.outcome(outcome)))).await
     }
 
     /// Polls a server until a condition holds.

@@ -120,6 +120,17 @@ impl<S: InboxStore> TestContext<S> {
         Ok(dead_letters)
     }
 
+    /// Checks a message's attempts header.
+    pub(crate) fn expect_attempts(&self, message: &Message, attempts: i64) -> TestResult {
+        let found = message.headers.get(header::ATTEMPTS);
+        ensure!(
+            self.has_attempts(message, attempts),
+            "{}: {found:?} attempts, not {attempts}",
+            name_of(message)
+        );
+        Ok(())
+    }
+
     /// Whether the attempts header equals `attempts`, in the storage's representation of numbers.
     pub(crate) fn has_attempts(&self, dead_letter: &Message, attempts: i64) -> bool {
         let mut sent = Message::default();

@@ -50,6 +50,10 @@ impl<S: OutboxStore> TestContext<S> {
         writer.end(commit).await
     }
 
+    pub(crate) async fn commit(&self, events: &[Event]) -> TestResult {
+        self.write(events, true).await
+    }
+
     /// Claims events in strict order, under a new token.
     pub(crate) async fn claim(&self, limit: usize) -> Result<Claim, BoxError> {
         self.claim_by(&Orders::default(), limit).await

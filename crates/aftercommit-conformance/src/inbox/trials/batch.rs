@@ -80,17 +80,15 @@ async fn slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> Test
     let claims = ctx.database.handled().await?;
     ensure!(claims.len() == 1, "claims of unhandled messages were committed: {claims:?}");
     permits.add_permits(2);
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_each_once(ids(0..3)).await
 }
 
 async fn shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let permits = Arc::new(Semaphore::new(2));
-    let wait = Step::Wait(Arc::clone(&permits));
-    let probe = ctx.probe(move |_| wait.clone());
+    let (probe, permits) = ctx.gated_probe(|_| true);
+    permits.add_permits(2);
     let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(10)).await?;
     ctx.send_ids(0..10).await?;
     ctx.within("the third handler call", until(|| probe.calls().len() == 3)).await?;
@@ -101,8 +99,7 @@ async fn shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     ensure!(calls.len() == 3, "{} handlers started after the shutdown began", calls.len() - 3);
     ctx.expect_each_once(calls.into_iter().map(|call| call.id)).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.until_empty().await?;
-    ctx.stop(second).await?;
+    ctx.stop_when_empty(second).await?;
     ensure!(ctx.database.failures().await? == 0, "the shutdown consumed attempts");
     ctx.expect_each_once(ids(0..10)).await
 }

@@ -105,9 +105,7 @@ async fn bad_messages_beyond_the_prefetch_do_not_block_good_ones<S: InboxStore>(
     const BAD: usize = 40;
     let probe = ctx.probe(|call| if call.id < id(BAD) { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.circuit_breaker().max_batch(1));
-    let consumer = ctx
-        .start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(10)?)
-        .await?;
+    let consumer = ctx.start_as(setup, ctx.subscription.clone().with_prefetch(10)?).await?;
     ctx.send_ids(0..BAD + 5).await?;
     ctx.until_effects(5).await?;
     // Bad messages that follow the last good one look like an outage, so good ones keep arriving.

@@ -61,8 +61,7 @@ async fn derived_keys_keep_their_order_across_retries<S: InboxStore>(ctx: TestCo
     let retry = RetryPolicy::new([Duration::from_millis(100); 5])?.blocking_keys();
     let consumer = ctx.start_with(setup, retry).await?;
     ctx.until_effects(30).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_key_order(KEYS).await?;
     let changed = probe.calls().into_iter().find(|call| call.key.as_deref() != Some("key-0"));
     ensure!(changed.is_none(), "the handler did not get the message's own key: {changed:?}");
@@ -87,8 +86,7 @@ async fn dead_letters_are_replayed_in_the_order_of_their_derived_key<S: InboxSto
         ctx.send(message(&id(number)).with_key(id(number))).await?;
         ctx.poll("the first attempt", || async { Ok(probe.calls().len() > number) }).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.replay(&ctx.subscription, COUNT).await?;
     let consumer = start().await?;
     ctx.until_effects(COUNT).await?;
@@ -130,8 +128,7 @@ async fn handler_gets_the_conversion_and_the_dead_letter_keeps_the_original<S: I
         ctx.send(message(name)).await?;
     }
     ctx.until_effects(1).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(ctx.database.effects().await?[0].note == "VALID", "the handler got the original body");
     ensure!(probe.calls_of("invalid") == 0, "the handler got a message that the converter refused");
     for dead_letter in ctx.dead_letters(2).await? {
@@ -150,8 +147,7 @@ async fn message_with_a_former_id_stays_a_duplicate<S: InboxStore>(ctx: TestCont
     let old = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(message(&id(0))).await?;
     ctx.until_effects(1).await?;
-    ctx.until_empty().await?;
-    ctx.stop(old).await?;
+    ctx.stop_when_empty(old).await?;
     let policy = IdPolicy::from_fn(|message| message.body.as_deref().map(<[u8]>::to_ascii_uppercase));
     let setup =
         ctx.consumer(&probe).await?.set(|consumer| consumer.ids(policy).former_ids(IdPolicy::default()));

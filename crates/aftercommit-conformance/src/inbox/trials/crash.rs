@@ -1,13 +1,11 @@
 //! Crash-loop detection. No process dies here: the tests write the state that a crash would leave.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{Hint, MessageId, RetryPolicy};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::{InboxStore, Outcome};
-use tokio::sync::Semaphore;
 
 use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, text, until};
@@ -104,8 +102,7 @@ async fn single_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) ->
     deliver_once(&ctx, 8).await?;
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.batch_consumer(&probe).await?.in_one_batch(8)).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(probe.batches() == [8], "the redelivered messages ran in batches of {:?}", probe.batches());
     let mut session = ctx.database.store().await?.open().await?;
     let first = session.record_first_starts(&ctx.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
@@ -119,9 +116,7 @@ async fn handler_running_at_shutdown_does_not_count_as_a_crash<S: InboxStore>(
 ) -> TestResult {
     ctx.send_ids(0..1).await?;
     deliver_once(&ctx, 1).await?;
-    let permits = Arc::new(Semaphore::new(0));
-    let wait = Step::Wait(Arc::clone(&permits));
-    let probe = ctx.probe(move |_| wait.clone());
+    let (probe, permits) = ctx.gated_probe(|_| true);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     consumer.running.shut_down();

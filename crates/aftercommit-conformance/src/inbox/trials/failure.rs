@@ -14,7 +14,7 @@ use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 
 use crate::faults::{Fault, Script, Side};
 use crate::inbox::case::cases;
-use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text, until};
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text};
 use crate::inbox::probe::{Single, Step};
 
 cases! { "failure" where InboxStore:
@@ -76,7 +76,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
         let found = text(&dead_letter, name);
         ensure!(found == value, "{name} is {found:?}");
     }
-    ensure!(ctx.has_attempts(&dead_letter, 3), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ctx.expect_attempts(&dead_letter, 3)?;
     ensure!(!text(&dead_letter, header::DESTINATION).is_empty(), "no original destination");
     let first = OffsetDateTime::parse(&text(&dead_letter, header::FIRST_FAILED_AT), &Rfc3339)?;
     let last = OffsetDateTime::parse(&text(&dead_letter, header::LAST_FAILED_AT), &Rfc3339)?;
@@ -100,8 +100,7 @@ async fn original_stays_unsettled_until_its_dead_letter_is_confirmed<S: InboxSto
     let depth = ctx.depth().await?;
     ensure!(depth.total() == 1, "the original was acknowledged before its dead letter was confirmed");
     script.release();
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.dead_letters(1).await.map(drop)
 }
 
@@ -111,8 +110,7 @@ async fn unconfirmed_dead_letter_is_resent<S: InboxStore>(ctx: TestContext<S>) -
     let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::LoseAnswer);
     let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     for dead_letter in ctx.dead_letters(ctx.copies_if_repeated()).await? {
         ensure!(dead_letter.id.as_deref() == Some(id(1).as_bytes()), "the copies have different ids");
     }
@@ -140,7 +138,7 @@ async fn poison_message_is_dead_lettered_immediately<S: InboxStore>(ctx: TestCon
         "{}",
         text(&dead_letter, header::ERROR)
     );
-    ensure!(ctx.has_attempts(&dead_letter, 1), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ctx.expect_attempts(&dead_letter, 1)?;
     ensure!(dead_letter.body.as_deref() == Some(b"poison"), "the body is {:?}", dead_letter.body);
     ctx.expect_each_once(ids(0..6)).await
 }
@@ -163,8 +161,7 @@ async fn unknown_type_or_version_is_dead_lettered_as_poison<S: InboxStore>(
         message.schema_version = version.map(str::to_owned);
         ctx.send(message).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     for dead_letter in ctx.dead_letters(4).await? {
         ensure!(text(&dead_letter, header::CLASS) == "poison", "{dead_letter:?}");
         let error = text(&dead_letter, header::ERROR);
@@ -285,7 +282,7 @@ async fn one_message_of_a_batch_fails<S: InboxStore>(ctx: TestContext<S>, failur
     ctx.stop(consumer).await?;
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
     ensure!(dead_letter.id.as_deref() == Some(id(23).as_bytes()), "dead-lettered {:?}", dead_letter.id);
-    ensure!(ctx.has_attempts(&dead_letter, 3), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ctx.expect_attempts(&dead_letter, 3)?;
     ctx.expect_each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
 }
 
@@ -393,8 +390,7 @@ async fn delayed_retries_block_no_other_message_or_fail_readiness<S: InboxStore>
         && matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
     let consumer = ctx.start_on(setup, broker, subscription).await?;
     ctx.send_ids(0..PREFETCH.into()).await?;
-    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PREFETCH);
-    ctx.within("all messages to fail", until(have_failed)).await?;
+    ctx.until_outcome(&consumer, Outcome::Retried, u64::from(PREFETCH)..).await?;
     ctx.send(message("healthy")).await?;
     if held {
         ctx.until_not_ready(&consumer, "prefetch").await?;

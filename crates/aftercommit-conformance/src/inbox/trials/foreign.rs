@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::retry::{has_tiers, with_tiers};
 use crate::faults::Script;
 use crate::inbox::case::cases;
-use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text, until};
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text};
 use crate::inbox::fixture::Effect;
 use crate::inbox::probe::Step;
 
@@ -53,7 +53,7 @@ async fn incoming_attempts_header_does_not_change_the_retry_limit<S: InboxStore>
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4; 2]).await?;
     let probe = ctx.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_as(setup, subscription.clone()).await?;
     let headers = attempt_headers();
     for (name, value) in &headers {
         let mut sent = message(name);
@@ -62,8 +62,7 @@ async fn incoming_attempts_header_does_not_change_the_retry_limit<S: InboxStore>
     }
     ctx.send_ids(0..5).await?;
     let count = u64::try_from(headers.len())?;
-    let are_dead_lettered = || consumer.metrics.outcome(Outcome::DeadLettered) == count;
-    ctx.within("all messages to be dead-lettered", until(are_dead_lettered)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, count..=count).await?;
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Retried, 2 * count)?;
     ctx.stop(consumer).await?;
@@ -73,11 +72,7 @@ async fn incoming_attempts_header_does_not_change_the_retry_limit<S: InboxStore>
         // The broker suite checks the header's type.
         ensure!(calls[0].1.headers.get(header::ATTEMPTS).is_some(), "{name}: the header is missing");
         if has_tiers(&ctx, &subscription) {
-            ensure!(
-                ctx.has_attempts(&calls[2].1, 2),
-                "{name}: {:?}",
-                calls[2].1.headers.get(header::ATTEMPTS)
-            );
+            ctx.expect_attempts(&calls[2].1, 2)?;
         }
     }
     for dead_letter in ctx.dead_letters(headers.len()).await? {
@@ -128,7 +123,7 @@ async fn undecodable_bodies_are_dead_lettered_unchanged<S: InboxStore>(ctx: Test
         let dead_letter = dead_letter.ok_or_else(|| format!("no dead letter for {name}"))?;
         ensure!(dead_letter.body.as_deref() == Some(&*body), "{name}: the body changed");
         ensure!(text(dead_letter, header::CLASS) == "poison", "{name}: {:?}", dead_letter.headers);
-        ensure!(ctx.has_attempts(dead_letter, 1), "{name}: {:?}", dead_letter.headers.get(header::ATTEMPTS));
+        ctx.expect_attempts(dead_letter, 1)?;
     }
     ctx.expect_each_once(ids(0..7)).await
 }

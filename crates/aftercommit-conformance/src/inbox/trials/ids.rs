@@ -63,7 +63,7 @@ async fn consumer_names_are_case_sensitive<S: InboxStore>(ctx: TestContext<S>) -
         let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
-        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?);
+        consumers.push(ctx.start_as(setup, subscription).await?);
     }
     ctx.send_ids(0..5).await?;
     ctx.until_effects(10).await?;
@@ -99,11 +99,7 @@ async fn overlong_id_is_dead_lettered_and_never_truncated<S: InboxStore>(ctx: Te
     for dead_letter in ctx.dead_letters(usize::try_from(too_long)?).await? {
         let error = text(&dead_letter, header::ERROR);
         ensure!(error.starts_with("message id too long: "), "the reason is {error:?}");
-        ensure!(
-            ctx.has_attempts(&dead_letter, 1),
-            "{:?} attempts",
-            dead_letter.headers.get(header::ATTEMPTS)
-        );
+        ctx.expect_attempts(&dead_letter, 1)?;
     }
     ctx.expect_each_once([longest, emoji, id(1)]).await
 }
@@ -183,8 +179,7 @@ async fn nul_is_kept_in_body_and_header_and_escaped_in_the_error<S: InboxStore>(
     with_nul.headers.append("raw", HeaderValue::Text((&b"a\0b"[..]).into()));
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(with_nul.clone()).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
     ensure!(dead_letter.body == with_nul.body, "the body is {:?}", dead_letter.body);
     ensure!(

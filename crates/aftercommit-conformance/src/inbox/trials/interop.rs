@@ -28,7 +28,7 @@ async fn position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S
     // The probe names a message by its id. If a copy had another one, it would fail again and never be applied.
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(IdPolicy::position()));
-    let consumer = match ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await {
+    let consumer = match ctx.start_as(setup, subscription.clone()).await {
         Err(error) if matches!(error.downcast_ref(), Some(ConsumerError::Config(_))) => {
             let source = ctx.broker.source(&subscription).await?;
             ensure!(!source.capabilities().has_positions, "position ids are refused: {error}");
@@ -40,7 +40,7 @@ async fn position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S
     for _ in 0..2 {
         ctx.send(Message::new("identical")).await?;
     }
-    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 2)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, 2..=2).await?;
 
     let listed = BTreeSet::from_iter(ctx.replay(&subscription, 2).await?);
     ctx.until_effects(2).await?;
@@ -98,8 +98,7 @@ async fn oversized_body_is_dead_lettered_without_decoding<S: InboxStore>(ctx: Te
     for (id, size) in [("above", 101), ("at", 100)] {
         ctx.send(Message::new(vec![b'x'; size]).with_id(id)).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
     let error = text(&dead_letter, header::ERROR);
     ensure!(error.contains("101 bytes") && error.contains("max_body_size"), "the reason is {error:?}");

@@ -10,9 +10,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 
 use crate::faults::{Fault, FaultyBroker, Script, Side};
 use crate::inbox::case::cases;
-use crate::inbox::context::{
-    ConsumerSetup, TestConsumer, TestContext, TestResult, ensure, id, ids, message, until,
-};
+use crate::inbox::context::{ConsumerSetup, TestConsumer, TestContext, TestResult, ensure, id, ids, message};
 use crate::inbox::probe::{Call, Probe, Step};
 
 cases! { "keys" where InboxStore:
@@ -117,9 +115,9 @@ async fn with_first_failing<S: InboxStore>(
     });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let subscription = ctx.subscription.clone().with_retry(blocking(delay)?).with_prefetch(prefetch)?;
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
+    let consumer = ctx.start_as(setup, subscription).await?;
     ctx.send(keyed(0)).await?;
-    ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) > 0)).await?;
+    ctx.until_outcome(&consumer, Outcome::Retried, 1..).await?;
     Ok((consumer, failing, probe))
 }
 
@@ -175,8 +173,7 @@ async fn blocked_key_resumes_when_its_dead_letter_is_confirmed<S: InboxStore>(
     tokio::time::sleep(ctx.sandbox.quiet()).await;
     ensure!(probe.calls_of(&id(1)) == 0, "the key resumed before the dead letter was confirmed");
     script.release();
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.dead_letters(1).await?;
     ctx.expect_each_once(ids(1..3)).await
 }
@@ -192,8 +189,7 @@ async fn blocked_key_keeps_its_order_after_a_connection_loss<S: InboxStore>(
     failing.store(false, Ordering::SeqCst);
     ctx.sandbox.lose().await?;
     end_stored_delay(&ctx, &probe).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let applied: Vec<_> = ctx.database.effects().await?.into_iter().map(|effect| effect.id).collect();
     let order: Vec<_> = ids(0..6).into_iter().map(String::into_bytes).collect();
     ensure!(applied == order, "{applied:?}");
@@ -211,8 +207,7 @@ async fn shutdown_releases_the_messages_of_a_blocked_key<S: InboxStore>(ctx: Tes
     failing.store(false, Ordering::SeqCst);
     let second = ctx.start_with(ctx.consumer(&probe).await?, blocking(LONG)?).await?;
     end_stored_delay(&ctx, &probe).await?;
-    ctx.until_empty().await?;
-    ctx.stop(second).await?;
+    ctx.stop_when_empty(second).await?;
     ctx.expect_each_once(ids(0..6)).await
 }
 

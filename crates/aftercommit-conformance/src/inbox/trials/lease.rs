@@ -102,8 +102,7 @@ async fn handlers_hold_no_connection<S: FullStore>(ctx: TestContext<S>) -> TestR
     sessions[0].rollback().await?;
     drop(sessions);
     open.send(true)?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_each_once(ids(0..HANDLERS)).await
 }
 
@@ -120,8 +119,7 @@ async fn heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> TestR
     };
     ctx.poll("the lease to be renewed", has_doubled).await?;
     open.send(true)?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(calls.all().len() == 1, "{:?}", calls.all());
     ctx.expect_each_once(ids(1..2)).await
 }
@@ -152,8 +150,7 @@ async fn running_handler_completes_after_a_connection_loss<S: FullStore>(ctx: Te
     ctx.send_with_retry(message(&id(2))).await?;
     ctx.within("the consumer to reconnect", until(|| calls.all().len() == 2)).await?;
     open.send(true)?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(calls.attempts() == [1, 1], "{:?}", calls.all());
     ctx.expect_each_once(ids(1..3)).await
 }
@@ -200,7 +197,7 @@ async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: Tes
     let consumer = ctx.start(setup).await?;
     ctx.send(message("in-handler")).await?;
     ctx.send(Message::new("refused").with_id("in-completion")).await?;
-    ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 2)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, 2..=2).await?;
     ctx.stop(consumer).await?;
     ctx.dead_letters(2).await?;
     ensure!(calls.all().len() == 4 && ctx.database.handled().await?.is_empty(), "{:?}", calls.all());
@@ -219,8 +216,7 @@ async fn timed_out_call_keeps_its_lease_and_delays_the_retry<S: FullStore>(
     let consumer =
         ctx.start(setup.set(|consumer| consumer.deadline(Some(Duration::from_millis(100))))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the retry to find a live lease", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0))
-        .await?;
+    ctx.until_outcome(&consumer, Outcome::InFlight, 1..).await?;
     ctx.stop(consumer).await?;
     let next = acquire(&ctx.database.store().await?, &key(&id(1))?).await?;
     ensure!(matches!(next, Acquisition::InFlight { remaining } if remaining > HOUR / 2), "{next:?}");
@@ -235,8 +231,7 @@ async fn inbox_records_are_shared_with_transactional_mode<S: FullStore>(ctx: Tes
     for (messages, setup) in (1..).zip(setups) {
         let consumer = ctx.start(setup).await?;
         ctx.send_ids(0..messages).await?;
-        ctx.until_empty().await?;
-        ctx.stop(consumer).await?;
+        ctx.stop_when_empty(consumer).await?;
     }
     ensure!(probe.calls().len() == 2 && calls.all().len() == 1, "{:?} and {:?}", probe.calls(), calls.all());
     ctx.expect_each_once(ids(0..3)).await
@@ -246,8 +241,7 @@ async fn failing_completion_does_not_repeat_the_call<S: FullStore>(ctx: TestCont
     let (setup, calls) = ctx.leased(succeed).await?;
     let consumer = ctx.start(setup).await?;
     ctx.send(Message::new("locked").with_id(id(1))).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(calls.attempts() == [1], "{:?}", calls.all());
     ctx.expect_each_once(ids(1..2)).await
 }
@@ -277,11 +271,8 @@ async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S
     let renewed = renewed.await;
     released.get_or_init(|| ());
     renewed?;
-    ctx.within(
-        "the dead letters",
-        until(|| consumer.metrics.outcome(Outcome::DeadLettered) == handlers as u64),
-    )
-    .await?;
+    let count = u64::try_from(handlers)?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, count..=count).await?;
     // A lease that is lost because the database was slow spends no attempt.
     let uncounted = usize::try_from(consumer.metrics.count(metric::LEASES_LOST, ""))?;
     ensure!(calls.all().len() == 3 * handlers + uncounted, "{:?}", calls.all());

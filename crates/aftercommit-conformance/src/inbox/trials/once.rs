@@ -1,11 +1,9 @@
 //! Each id has one effect, regardless of how often and where it is delivered.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
-use tokio::sync::Semaphore;
 
 use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
@@ -101,10 +99,7 @@ async fn duplicate_in_the_next_batch_is_skipped<S: InboxStore>(ctx: TestContext<
 async fn concurrent_duplicate_is_skipped_without_blocking_a_lane<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let first = Arc::clone(&permits);
-    let probe =
-        ctx.probe(move |call| if call.id == "twin" { Step::Wait(Arc::clone(&first)) } else { Step::Apply });
+    let (probe, permits) = ctx.gated_probe(|call| call.id == "twin");
     ctx.send(twin("first")).await?;
     ctx.send(twin("second")).await?;
     ctx.send_ids(0..10).await?;
@@ -133,7 +128,7 @@ async fn duplicate_across_two_instances_is_skipped<S: InboxStore>(ctx: TestConte
     let mut consumers = Vec::new();
     for _ in 0..2 {
         let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(11));
-        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, narrow.clone()).await?);
+        consumers.push(ctx.start_as(setup, narrow.clone()).await?);
     }
     ctx.until_empty().await?;
     for (outcome, count) in [(Outcome::Applied, 21), (Outcome::Duplicate, 1), (Outcome::Retried, 0)] {

@@ -64,9 +64,7 @@ async fn connection_cuts_during_transactions_lose_and_repeat_nothing<S: InboxSto
 async fn stale_ack_is_dropped_and_the_redelivery_is_a_duplicate<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let slow = Arc::clone(&permits);
-    let probe = ctx.probe(move |_| Step::Wait(Arc::clone(&slow)));
+    let (probe, permits) = ctx.gated_probe(|_| true);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
@@ -99,10 +97,7 @@ async fn until_redelivered<S: InboxStore>(
 
 /// There is only one other lane, which a redelivery would block if it waited for the slow message's claim.
 async fn redeliveries_of_a_slow_message_block_no_lane<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let slow = Arc::clone(&permits);
-    let probe =
-        ctx.probe(move |call| if call.id == "slow" { Step::Wait(Arc::clone(&slow)) } else { Step::Apply });
+    let (probe, permits) = ctx.gated_probe(|call| call.id == "slow");
     // The slow handler spans three lost sessions, which on Kafka take about as long as the default handler timeout.
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(5).deadline(None));
     let consumer = ctx.start(setup).await?;
@@ -117,8 +112,7 @@ async fn redeliveries_of_a_slow_message_block_no_lane<S: InboxStore>(ctx: TestCo
     }
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let calls = probe.calls().iter().filter(|call| call.id == "slow").count();
     ensure!(calls == 1, "the slow message was handled {calls} times");
     ctx.expect_each_once(ids(0..30).into_iter().chain(["slow".to_owned()])).await
@@ -173,7 +167,7 @@ async fn database_outage_pauses_consumption_without_redeliveries<S: InboxStore>(
     let probe = ctx.probe(|_| Step::Apply);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(5));
     let subscription = ctx.subscription.clone().with_prefetch(10)?;
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
+    let consumer = ctx.start_as(setup, subscription).await?;
     consumer.outage.begin();
     let max = 10 + ctx.sandbox.ahead(10);
     let sent = 3 * max + 10;
@@ -336,11 +330,7 @@ async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
     ctx.sandbox.stall().await?;
     permits.add_permits(100);
     if ctx.stores_failures() {
-        ctx.within(
-            "a dead letter without a publish",
-            until(|| consumer.metrics.outcome(Outcome::DeadLettered) > 0),
-        )
-        .await?;
+        ctx.until_outcome(&consumer, Outcome::DeadLettered, 1..).await?;
     } else {
         ctx.until_not_ready(&consumer, "dead letters").await?;
     }
@@ -351,7 +341,6 @@ async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
     for number in 0..20 {
         ctx.send_with_retry(message(&id(number))).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_each_once(ids(0..20)).await
 }

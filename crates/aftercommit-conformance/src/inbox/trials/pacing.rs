@@ -7,7 +7,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::time::Instant;
 
 use crate::inbox::case::cases;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries, until};
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries};
 use crate::inbox::probe::Step;
 
 cases! { "pacing" where InboxStore:
@@ -79,7 +79,7 @@ async fn retry_after_replaces_a_longer_delay_and_spends_attempts<S: InboxStore>(
     let probe = ctx.probe(|_| Step::RetryAfter(Duration::ZERO));
     let consumer = ctx.start_with(ctx.consumer(&probe).await?, retry).await?;
     ctx.send(message(&id(0))).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, 1..=1).await?;
     ensure!(probe.calls().len() == 3, "{:?}", probe.calls());
     ctx.stop(consumer).await
 }

@@ -4,8 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-
 use aftercommit_inbox::{InboxStore, Outcome, metric};
 
 use crate::faults::{Fault, Script, Seam, Side};
@@ -50,7 +48,7 @@ async fn two_consumers_each_apply_an_event_once<S: InboxStore>(ctx: TestContext<
         let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
-        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?);
+        consumers.push(ctx.start_as(setup, subscription).await?);
     }
     ctx.send(message(&id(1))).await?;
     ctx.until_effects(2).await?;
@@ -80,7 +78,7 @@ async fn pair<S: InboxStore>(
     let mut consumers = Vec::new();
     for _ in 0..2 {
         let setup = ctx.consumer(probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?);
+        consumers.push(ctx.start_as(setup, subscription.clone()).await?);
     }
     consumers.try_into().map_err(|_| "expected two consumers".into())
 }
@@ -158,8 +156,7 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
             if number % 10 == 9 && !ctx.sandbox.requires_keys() { message(&id(number)) } else { keyed };
         ctx.send(sent).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let mut last: HashMap<String, String> = HashMap::new();
     for call in probe.calls() {
         let Some(key) = call.key else { continue };
@@ -178,8 +175,7 @@ async fn lanes_and_prefetch_bound_the_work_in_flight<S: InboxStore>(ctx: TestCon
     // At least twice the allowed maximum, to expose an unbounded source.
     let count = usize::try_from(2 * max)?.max(150);
     ctx.send_ids(0..count).await?;
-    let consumer =
-        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(24)?);
+    let consumer = ctx.start_as(setup, ctx.subscription.clone().with_prefetch(24)?);
     let consumer = consumer.await?;
     let mut max_unsettled = 0;
     let mut pacer = Pacer::start();
@@ -195,21 +191,17 @@ async fn lanes_and_prefetch_bound_the_work_in_flight<S: InboxStore>(ctx: TestCon
 }
 
 async fn slow_message_blocks_no_other<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let slow = Arc::clone(&permits);
-    let probe =
-        ctx.probe(move |call| if call.id == id(5) { Step::Wait(Arc::clone(&slow)) } else { Step::Apply });
+    let (probe, permits) = ctx.gated_probe(|call| call.id == id(5));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(2).max_batch(1));
     let consumer = ctx.start(setup).await?;
     ctx.send_ids(0..30).await?;
     ctx.until_effects(29).await?;
     ctx.until_remaining(1, 29).await?;
     // An effect is visible before its lane counts it, and an offset may not reflect the last messages.
-    ctx.within("29 applied messages", until(|| consumer.metrics.outcome(Outcome::Applied) >= 29)).await?;
+    ctx.until_outcome(&consumer, Outcome::Applied, 29..).await?;
     consumer.expect_count(Outcome::Applied, 29)?;
     permits.add_permits(1);
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_each_once(ids(0..30)).await
 }
 

@@ -1,10 +1,8 @@
 //! Pauses by the application and by an operator.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_inbox::driver::control::InstanceState;
-use tokio::sync::Semaphore;
 
 use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, ids, until};
@@ -20,9 +18,7 @@ cases! { "pause" where FullStore:
 }
 
 async fn paused_instance_holds_no_delivery<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let gate = Arc::clone(&permits);
-    let probe = ctx.probe(move |_| Step::Wait(Arc::clone(&gate)));
+    let (probe, permits) = ctx.gated_probe(|_| true);
     ctx.send_ids(0..20).await?;
     let paused =
         ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1))).await?;
@@ -52,8 +48,7 @@ async fn repeated_pauses_keep_key_order<S: FullStore>(ctx: TestContext<S>) -> Te
         ctx.within("the pause", until(|| consumer.health.is_paused())).await?;
     }
     consumer.running.resume();
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ensure!(ctx.database.failures().await? == 0, "a pause spent an attempt");
     ctx.expect_key_order(3).await?;
     ctx.expect_each_once(ids(0..120)).await

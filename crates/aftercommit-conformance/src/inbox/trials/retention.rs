@@ -59,15 +59,13 @@ async fn inbox_record_is_kept_through_downtime_and_a_backlog<S: FullStore>(
     };
     let before = ctx.start(ctx.leased(succeed).await?.0).await?;
     ctx.send(message("old")).await?;
-    ctx.until_empty().await?;
-    ctx.stop(before).await?;
+    ctx.stop_when_empty(before).await?;
     for id in ids(0..6).iter().map(String::as_str).chain(["old"]) {
         ctx.send(message(id).with_key("one")).await?;
     }
 
     let setup = ctx.leased(effect).await?.0.set(|consumer| consumer.lanes(1).retention(AGE));
-    let consumer =
-        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
+    let consumer = ctx.start_as(setup, ctx.subscription.clone().with_prefetch(2)?).await?;
     // An idle consumer would have pruned after two or three seconds.
     let deadline = summary(&store).await?.now + Duration::from_secs(4);
     ctx.poll("four seconds of backlog", || async { Ok(summary(&store).await?.now > deadline) }).await?;
@@ -111,8 +109,7 @@ async fn consumer_that_is_never_idle_prunes<S: FullStore>(ctx: TestContext<S>) -
     };
     ctx.send_keyed(0..10, 1).await?;
     let setup = ctx.leased(effect).await?.0.set(|consumer| consumer.lanes(1).retention(AGE));
-    let consumer =
-        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
+    let consumer = ctx.start_as(setup, ctx.subscription.clone().with_prefetch(2)?).await?;
     let load = async {
         for number in (10..).take_while(|_| consumer.metrics.count(metric::PRUNED, "") == 0) {
             ctx.send_keyed(number..number + 1, 1).await?;

@@ -54,16 +54,15 @@ async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: Inb
     let subscription = with_tiers(&ctx, &delays).await?;
     let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_as(setup, subscription.clone()).await?;
     let mut sent = Message::new(&b"\x00\xffbody"[..]).with_id("bad").with_type("order.created").with_key("k");
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent.clone()).await?;
     ctx.send_ids(0..5).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, 1..=1).await?;
     consumer.expect_count(Outcome::Retried, 3)?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
 
     let calls = probe.calls_with_messages("bad");
     ensure!(calls.len() == 4, "the handler ran {} times", calls.len());
@@ -84,16 +83,13 @@ async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: Inb
         let failed = i64::try_from(call.nth)? - 1;
         let attempts = received.headers.get(header::ATTEMPTS);
         match has_tiers(&ctx, &subscription) && failed > 0 {
-            true => ensure!(
-                ctx.has_attempts(received, failed),
-                "{attempts:?} attempts in the header, not {failed}"
-            ),
+            true => ctx.expect_attempts(received, failed)?,
             false => ensure!(attempts.is_none(), "unexpected attempts header {attempts:?} without a tier"),
         }
     }
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
     expect_unchanged(&expected, &dead_letter)?;
-    ensure!(ctx.has_attempts(&dead_letter, 4), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ctx.expect_attempts(&dead_letter, 4)?;
     ensure!(text(&dead_letter, header::CLASS) == "transient", "{dead_letter:?}");
     let origin = &calls[0].1.origin;
     for (name, first) in [
@@ -111,13 +107,13 @@ async fn replayed_message_equals_its_first_delivery<S: InboxStore>(ctx: TestCont
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_as(setup, subscription.clone()).await?;
     let mut sent = message("bad").with_type("order.created").with_key("k");
     sent.native = ctx.sandbox.native();
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent).await?;
-    ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::DeadLettered) == 1)).await?;
+    ctx.until_outcome(&consumer, Outcome::DeadLettered, 1..=1).await?;
 
     ctx.replay(&subscription, 1).await?;
     ctx.until_effects(1).await?;
@@ -163,10 +159,9 @@ async fn retries_delayed_by_the_broker_use_no_prefetch_slot<S: InboxStore>(
     let waiting = if uses_no_slot { 3 * PREFETCH } else { PREFETCH - 1 };
     let probe = ctx.probe(|call| if call.id == "healthy" { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
+    let consumer = ctx.start_as(setup, subscription).await?;
     ctx.send_ids(0..waiting.into()).await?;
-    let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(waiting);
-    ctx.within("all messages to fail", until(have_failed)).await?;
+    ctx.until_outcome(&consumer, Outcome::Retried, u64::from(waiting)..).await?;
     ctx.send(message("healthy")).await?;
     ctx.until_effects(1).await?;
     ctx.until_ready(&consumer).await?;
@@ -182,9 +177,9 @@ async fn retry_reaches_only_its_own_consumer<S: InboxStore>(ctx: TestContext<S>)
     ctx.broker.declare(&other).await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, own).await?;
+    let consumer = ctx.start_as(setup, own).await?;
     let setup = ctx.consumer(&ctx.probe_of("mailer", |_| Step::Apply)).await?;
-    let mailer = ctx.start_on(setup, ctx.sandbox.connect().await?, other).await?;
+    let mailer = ctx.start_as(setup, other).await?;
     ctx.send(message(&id(1))).await?;
     // An effect is visible before its consumer counts it.
     let both = || [&consumer, &mailer].iter().all(|consumer| consumer.metrics.outcome(Outcome::Applied) > 0);
@@ -230,11 +225,7 @@ async fn only_failure_classes_with_delays_are_retried<S: InboxStore>(ctx: TestCo
             _ => ("transient", 1),
         };
         ensure!(text(&dead_letter, header::CLASS) == class, "{id}: {dead_letter:?}");
-        ensure!(
-            ctx.has_attempts(&dead_letter, attempts),
-            "{id}: {:?}",
-            dead_letter.headers.get(header::ATTEMPTS)
-        );
+        ctx.expect_attempts(&dead_letter, attempts)?;
     }
     ctx.expect_each_once(["late", "healthy"]).await
 }
@@ -264,8 +255,7 @@ async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
     for number in [1, 2, 9] {
         ctx.send(message(&id(number))).await?;
     }
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.dead_letters(2 + ctx.copies_if_repeated()).await?;
     let mut names = names();
     names.sort();
@@ -290,7 +280,7 @@ async fn attempt_limit_applies_to_messages_without_an_id<S: InboxStore>(ctx: Tes
     let probe = ctx.probe(|_| Step::Fail);
     let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
-    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
+    let consumer = ctx.start_as(setup, subscription).await?;
     for _ in 0..2 {
         ctx.send(Message::new("bad")).await?;
     }
@@ -324,8 +314,7 @@ async fn former_tiers_are_drained_after_a_policy_change<S: InboxStore>(ctx: Test
         let applying = ctx.probe(|_| Step::Apply);
         let consumer = ctx.start_with(ctx.consumer(&applying).await?, policy).await?;
         ctx.until_effects(numbers.end).await?;
-        ctx.until_empty().await?;
-        ctx.stop(consumer).await?;
+        ctx.stop_when_empty(consumer).await?;
     }
     ctx.expect_no_dead_letters().await?;
     ctx.expect_each_once(ids(0..6)).await

@@ -72,8 +72,7 @@ async fn database_outage_does_not_delay_the_shutdown<S: InboxStore>(ctx: TestCon
     ctx.stop(consumer).await?;
     ctx.until_total(10).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.until_empty().await?;
-    ctx.stop(second).await?;
+    ctx.stop_when_empty(second).await?;
     ensure!(ctx.database.failures().await? == 0, "the shutdown consumed attempts");
     ctx.expect_each_once(ids(0..10)).await
 }
@@ -86,7 +85,7 @@ async fn pending_retry_does_not_delay_the_shutdown<S: InboxStore>(ctx: TestConte
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) == 1)).await?;
+    ctx.until_outcome(&consumer, Outcome::Retried, 1..=1).await?;
     ctx.stop(consumer).await?;
     ctx.until_total(1).await?;
     ctx.expect_each_once(ids(0..0)).await
@@ -126,8 +125,7 @@ async fn dropping_the_consumer_shuts_it_down<S: InboxStore>(ctx: TestContext<S>)
     let effects = ctx.database.effects().await?.len();
     ctx.until_remaining(100 - effects, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.until_empty().await?;
-    ctx.stop(second).await?;
+    ctx.stop_when_empty(second).await?;
     ctx.expect_each_once(ids(0..100)).await
 }
 
@@ -154,9 +152,7 @@ async fn run_shuts_down_when_its_future_is_ready<S: InboxStore>(ctx: TestContext
 async fn health_reports_a_stuck_lane_an_outage_and_the_shutdown<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let permits = Arc::new(Semaphore::new(0));
-    let slow = Arc::clone(&permits);
-    let probe = ctx.probe(move |_| Step::Wait(Arc::clone(&slow)));
+    let (probe, permits) = ctx.gated_probe(|_| true);
     let setup = ctx
         .consumer(&probe)
         .await?

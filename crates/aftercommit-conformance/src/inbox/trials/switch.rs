@@ -25,7 +25,7 @@ async fn start_old<S: InboxStore>(
     old.failures = FailureStorage::Broker;
     ctx.broker.declare(&old).await?;
     let setup = ctx.consumer(probe).await?.set(|consumer| consumer.max_batch(1));
-    Ok((ctx.start_on(setup, ctx.sandbox.connect().await?, old.clone()).await?, old))
+    Ok((ctx.start_as(setup, old.clone()).await?, old))
 }
 
 /// Each message fails once more after the switch, so that it passes through the table too.
@@ -67,15 +67,14 @@ async fn rolling_deploy_loses_nothing<S: InboxStore>(ctx: TestContext<S>) -> Tes
     let before = ctx.probe(|_| Step::Fail);
     let (old, at_broker) = start_old(&ctx, &before).await?;
     ctx.send_ids(0..5).await?;
-    ctx.within("the first retries", until(|| old.metrics.outcome(Outcome::Retried) >= 5)).await?;
+    ctx.until_outcome(&old, Outcome::Retried, 5..).await?;
     let (new, after) = start_new(&ctx).await?;
     ctx.send_ids(5..30).await?;
     let have_failed = || ids(0..30).iter().all(|id| before.calls_of(id) + after.calls_of(id) > 0);
     ctx.within("all messages to fail", until(have_failed)).await?;
     ctx.stop(old).await?;
     ctx.until_effects(30).await?;
-    ctx.until_empty().await?;
-    ctx.stop(new).await?;
+    ctx.stop_when_empty(new).await?;
     ctx.expect_no_dead_letters().await?;
     ctx.dead_letters_of(&at_broker, 0).await?;
     ctx.expect_each_once(ids(0..30)).await

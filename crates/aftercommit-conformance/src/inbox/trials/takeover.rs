@@ -27,11 +27,7 @@ async fn lease_is_taken_over_only_after_it_expires<S: FullStore>(ctx: TestContex
     let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_crash_limit(1)?).await?;
     let sent = ctx.sandbox.now();
     ctx.send(message(&id(1))).await?;
-    ctx.within(
-        "repeated lease checks",
-        until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()),
-    )
-    .await?;
+    ctx.until_outcome(&consumer, Outcome::InFlight, u64::from(CHECKS)..).await?;
     let waited = ctx.sandbox.now() - sent;
     ensure!(waited >= Duration::from_millis(800) * (CHECKS - 1), "{CHECKS} checks within {waited:?}");
     ctx.until_total(1).await?;
@@ -61,14 +57,9 @@ async fn key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S
     ctx.send(message("other").with_key("other")).await?;
     let consumer = ctx.start(setup).await?;
     ctx.until_effects(1).await?;
-    ctx.within(
-        "the first message to be in flight",
-        until(|| consumer.metrics.outcome(Outcome::InFlight) > 0),
-    )
-    .await?;
+    ctx.until_outcome(&consumer, Outcome::InFlight, 1..).await?;
     expire(&store, &crashed).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     let order: Vec<_> = calls.all().iter().map(|lease| lease.idempotency_key().to_owned()).collect();
     ensure!(order == ["other", "evt-0000", "evt-0001", "evt-0002"], "{order:?}");
     Ok(())
@@ -84,7 +75,7 @@ async fn six_copies_on_two_instances_make_one_call<S: FullStore>(ctx: TestContex
     for _ in 0..2 {
         let (setup, calls) = ctx.leased(slow).await?;
         let setup = setup.set(|consumer| consumer.lanes(3));
-        instances.push((ctx.start_on(setup, ctx.sandbox.connect().await?, narrow.clone()).await?, calls));
+        instances.push((ctx.start_as(setup, narrow.clone()).await?, calls));
     }
     for _ in 0..6 {
         ctx.send(message(&id(1))).await?;
@@ -143,8 +134,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
 
     expire(&store, &successor).await?;
     ctx.until_effects(1).await?;
-    ctx.until_empty().await?;
-    ctx.stop(consumer).await?;
+    ctx.stop_when_empty(consumer).await?;
     ctx.expect_no_dead_letters().await?;
     ctx.expect_each_once(ids(1..2)).await
 }

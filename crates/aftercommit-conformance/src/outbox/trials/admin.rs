@@ -38,11 +38,10 @@ fn expect(found: &[OutboxEntry], ids: &[&str]) -> TestResult {
 
 /// K1 has failed and blocks K2 and K3, L1 is published, `held` is claimed and `free` is due.
 async fn seed_events<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Claim, aftercommit_core::BoxError> {
-    ctx.write(&[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("L", 1)?], true)
-        .await?;
+    ctx.commit(&[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("L", 1)?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
-    ctx.write(&[event("held")?, event("free")?], true).await?;
+    ctx.commit(&[event("held")?, event("free")?]).await?;
     ctx.claim(1).await
 }
 

@@ -21,7 +21,7 @@ async fn event_commits_and_rolls_back_with_its_transaction<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     ctx.write(&[event("undone")?], false).await?;
-    ctx.write(&[event("kept")?], true).await?;
+    ctx.commit(&[event("kept")?]).await?;
     ctx.claim(10).await?.expect(&["kept"])
 }
 
@@ -52,7 +52,7 @@ async fn every_field_survives_a_round_trip<S: OutboxStore>(ctx: TestContext<S>) 
     let to = Destination::new("orders").with_routing_key("order.created");
     let sent = [full, empty, absent];
     let events: Result<Vec<_>, _> = sent.iter().map(|m| Event::new(to.clone(), m.clone())).collect();
-    ctx.write(&events?, true).await?;
+    ctx.commit(&events?).await?;
     let held = ctx.claim(10).await?;
     held.expect(&["1", "2", "3"])?;
     for (event, sent) in held.events.iter().zip(&sent) {
@@ -68,10 +68,10 @@ async fn every_field_survives_a_round_trip<S: OutboxStore>(ctx: TestContext<S>) 
 }
 
 async fn empty_and_large_batches_are_appended<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[], true).await?;
+    ctx.commit(&[]).await?;
     let ids: Vec<_> = (0..5000).map(|number| format!("{number:04}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
-    ctx.write(&events?, true).await?;
+    ctx.commit(&events?).await?;
     let held = ctx.claim(10_000).await?;
     held.expect(&ids.iter().map(String::as_str).collect::<Vec<_>>())?;
     let completed = ctx.complete(&held).await?;
@@ -80,7 +80,7 @@ async fn empty_and_large_batches_are_appended<S: OutboxStore>(ctx: TestContext<S
 }
 
 async fn duplicate_id_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
     for id in ["1", "2"] {
         let mut writer = ctx.sandbox.writer(true).await?;
         let result = ctx.store.append(writer.connection(), &[event(id)?]).await;
@@ -92,11 +92,11 @@ async fn duplicate_id_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestRes
 }
 
 async fn duplicate_sequence_number_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[sequenced("order-", 1)?], true).await?;
+    ctx.commit(&[sequenced("order-", 1)?]).await?;
     let mut message = sequenced("order-", 1)?.message().clone();
     message.id = Some("another".into());
     let second = Event::new(Destination::new("orders"), message)?.with_sequence(1)?;
-    let result = ctx.write(&[second], true).await;
+    let result = ctx.commit(&[second]).await;
     ensure!(result.is_err(), "a duplicate sequence number was accepted");
     Ok(())
 }

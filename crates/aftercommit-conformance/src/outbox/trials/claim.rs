@@ -26,7 +26,7 @@ cases! { <S: OutboxStore> "claim":
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn each_event_has_one_holder<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?, event("2")?, event("3")?], true).await?;
+    ctx.commit(&[event("1")?, event("2")?, event("3")?]).await?;
     ctx.claim(2).await?.expect(&["1", "2"])?;
     ctx.claim(2).await?.expect(&["3"])?;
     ctx.claim(2).await?.expect(&[])
@@ -35,7 +35,7 @@ async fn each_event_has_one_holder<S: OutboxStore>(ctx: TestContext<S>) -> TestR
 async fn concurrent_claims_are_disjoint<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let ids: Vec<_> = (0..400).map(|number| format!("{number:03}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
-    ctx.write(&events?, true).await?;
+    ctx.commit(&events?).await?;
     let mut found = Vec::new();
     while found.len() < ids.len() {
         let claims = [ctx.claim(30), ctx.claim(30), ctx.claim(30), ctx.claim(30)];
@@ -54,7 +54,7 @@ async fn late_committed_event_is_claimed<S: OutboxStore>(ctx: TestContext<S>) ->
     let mut slow = ctx.sandbox.writer(true).await?;
     ctx.store.append(slow.connection(), &[event("1")?]).await?;
     ctx.write(&[event("2")?], false).await?;
-    ctx.write(&[event("3")?], true).await?;
+    ctx.commit(&[event("3")?]).await?;
     let held = ctx.claim(10).await?;
     held.expect(&["3"])?;
     ctx.complete(&held).await?;
@@ -63,7 +63,7 @@ async fn late_committed_event_is_claimed<S: OutboxStore>(ctx: TestContext<S>) ->
 }
 
 async fn lease_expires_by_the_database_clock<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
     ctx.claim(10).await?.expect(&["1"])?;
     let other = ctx.sandbox.store().await?;
     ctx.sandbox.pass(LEASE / 2).await?;
@@ -77,7 +77,7 @@ async fn lease_expires_by_the_database_clock<S: OutboxStore>(ctx: TestContext<S>
 }
 
 async fn renewal_extends_a_lease<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?, event("2")?], true).await?;
+    ctx.commit(&[event("1")?, event("2")?]).await?;
     let held = ctx.claim(10).await?;
     ctx.sandbox.pass(LEASE / 2).await?;
     let renewed = ctx.store.renew(&held.token, &["1"], LEASE).await?;
@@ -96,7 +96,7 @@ async fn events_are_due_immediately_and_in_order_despite_clock_skew<S: OutboxSto
         let mut message = Message::new("{}").with_id((*id).to_owned());
         let skew = time::Duration::minutes(if number % 2 == 0 { 5 } else { -5 });
         message.occurred_at = Some(time::OffsetDateTime::now_utc() + skew);
-        ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
+        ctx.commit(&[Event::new(Destination::new("orders"), message)?]).await?;
         let held = ctx.claim(10).await?;
         held.expect(&ids[..=number])?;
         ctx.put_back(&held, Verdict::Unanswered { after: Duration::ZERO }).await?;
@@ -109,8 +109,7 @@ async fn events_are_due_immediately_and_in_order_despite_clock_skew<S: OutboxSto
 
 /// An old event is still claimed if it follows a new or newly due event of its aggregate.
 async fn age_filter_claims_only_recently_due_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[sequenced("a", 1)?, sequenced("a", 2)?, sequenced("b", 1)?, sequenced("b", 2)?], true)
-        .await?;
+    ctx.commit(&[sequenced("a", 1)?, sequenced("a", 2)?, sequenced("b", 1)?, sequenced("b", 2)?]).await?;
     let held = ctx.claim(10).await?;
     ctx.complete_some(&held, &["a1"]).await?;
     let refused =
@@ -118,7 +117,7 @@ async fn age_filter_claims_only_recently_due_events<S: OutboxStore>(ctx: TestCon
     let put_back = [refused("b1", 500 * SECOND), Unsent::behind("a2"), Unsent::behind("b2")];
     ctx.store.put_back(&held.token, &put_back).await?;
     ctx.sandbox.pass(600 * SECOND).await?;
-    ctx.write(&[event("new")?], true).await?;
+    ctx.commit(&[event("new")?]).await?;
     let orders = Orders::default();
     let mut request = ClaimRequest::new(10, &orders);
     request.newer_than = Some(300 * SECOND);
@@ -130,7 +129,7 @@ async fn age_filter_claims_only_recently_due_events<S: OutboxStore>(ctx: TestCon
 async fn refusal_filter_includes_or_excludes_refused_events<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    ctx.write(&[event("1")?, sequenced("a", 1)?, sequenced("a", 2)?, event("2")?], true).await?;
+    ctx.commit(&[event("1")?, sequenced("a", 1)?, sequenced("a", 2)?, event("2")?]).await?;
     let held = ctx.claim(10).await?;
     let refused = |id: &str| {
         let verdict = Verdict::Refused { after: Duration::ZERO };
@@ -161,7 +160,7 @@ async fn byte_limit_bounds_a_claim<S: OutboxStore>(ctx: TestContext<S>) -> TestR
         *event =
             Event::new(event.destination().clone(), message)?.with_sequence(event.sequence().unwrap_or(1))?;
     }
-    ctx.write(&events, true).await?;
+    ctx.commit(&events).await?;
     let orders = Orders::default();
     let mut request = ClaimRequest::new(10, &orders);
     request.bytes = 3000;
@@ -183,7 +182,7 @@ async fn destination_filter_includes_or_excludes_events<S: OutboxStore>(ctx: Tes
     let destinations = [to("a", "x"), to("a", "y"), to("b", "x"), to("", "it's"), to("a", "z")];
     for (number, destination) in destinations.iter().enumerate() {
         let message = Message::new("{}").with_id(number.to_string());
-        ctx.write(&[Event::new(destination.clone(), message)?], true).await?;
+        ctx.commit(&[Event::new(destination.clone(), message)?]).await?;
     }
     let orders = Orders::default();
     let mut request = ClaimRequest::new(10, &orders);
@@ -203,7 +202,7 @@ async fn destination_filter_includes_or_excludes_events<S: OutboxStore>(ctx: Tes
 }
 
 async fn stale_holder_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?, event("2")?], true).await?;
+    ctx.commit(&[event("1")?, event("2")?]).await?;
     let stale = ctx.claim(10).await?;
     ctx.sandbox.pass(LEASE + SECOND).await?;
     let successor = ctx.claim(10).await?;

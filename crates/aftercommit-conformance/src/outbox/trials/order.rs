@@ -26,17 +26,14 @@ async fn aggregate_has_one_holder_starting_at_its_first_event<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     // Insertion order differs from sequence order.
-    ctx.write(
-        &[
-            sequenced("K", 2)?,
-            sequenced("K", 1)?,
-            sequenced("K", 3)?,
-            sequenced("K", 4)?,
-            sequenced("L", 1)?,
-            sequenced("L", 2)?,
-        ],
-        true,
-    )
+    ctx.commit(&[
+        sequenced("K", 2)?,
+        sequenced("K", 1)?,
+        sequenced("K", 3)?,
+        sequenced("K", 4)?,
+        sequenced("L", 1)?,
+        sequenced("L", 2)?,
+    ])
     .await?;
     let first = ctx.claim(4).await?;
     first.expect(&["K2", "K1", "L1", "L2"])?;
@@ -49,28 +46,30 @@ async fn aggregate_has_one_holder_starting_at_its_first_event<S: OutboxStore>(
 }
 
 async fn stuck_event_blocks_only_its_own_aggregate<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(
-        &[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("L", 1)?, sequenced("L", 2)?],
-        true,
-    )
+    ctx.commit(&[
+        sequenced("K", 1)?,
+        sequenced("K", 2)?,
+        sequenced("K", 3)?,
+        sequenced("L", 1)?,
+        sequenced("L", 2)?,
+    ])
     .await?;
     let held = ctx.claim(5).await?;
     ctx.complete_some(&held, &["K1", "L1", "L2"]).await?;
     ctx.put_back(&held, Verdict::Refused { after: 2 * LEASE }).await?;
-    ctx.write(&[sequenced("K", 4)?, sequenced("L", 3)?], true).await?;
+    ctx.commit(&[sequenced("K", 4)?, sequenced("L", 3)?]).await?;
     // Some later events are due but must still wait.
     ctx.claim(10).await?.expect(&["L3"])?;
     ctx.sandbox.pass(3 * LEASE).await?;
     let held = ctx.claim(10).await?;
     held.expect(&["K2", "K3", "K4", "L3"])?;
     ctx.put_back(&held, Verdict::Failed).await?;
-    ctx.write(&[sequenced("K", 5)?], true).await?;
+    ctx.commit(&[sequenced("K", 5)?]).await?;
     ctx.claim(10).await?.expect(&[])
 }
 
 async fn claim_stops_at_the_first_event_that_is_not_due<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("K", 4)?], true)
-        .await?;
+    ctx.commit(&[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("K", 4)?]).await?;
     let held = ctx.claim(10).await?;
     let unsent = [
         Unsent::behind("K1"),
@@ -91,7 +90,7 @@ async fn aggregate_ids_compare_byte_by_byte<S: OutboxStore>(ctx: TestContext<S>)
     let names = ["A-", "a-", "caf\u{e9}-", "cafe-", "cafe\u{301}-", "A -"];
     let events: Result<Vec<_>, _> =
         names.iter().flat_map(|name| [sequenced(name, 1), sequenced(name, 2)]).collect();
-    ctx.write(&events?, true).await?;
+    ctx.commit(&events?).await?;
     let held = ctx.claim(names.len()).await?;
     let firsts = held.ids().iter().all(|id| id.ends_with('1'));
     ensure!(
@@ -104,15 +103,12 @@ async fn aggregate_ids_compare_byte_by_byte<S: OutboxStore>(ctx: TestContext<S>)
 }
 
 async fn unordered_events_are_claimed_independently<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(
-        &[
-            sequenced("K", 1)?,
-            sequenced("K", 2)?,
-            sequenced_to("metrics", "M", 1)?,
-            sequenced_to("metrics", "M", 2)?,
-        ],
-        true,
-    )
+    ctx.commit(&[
+        sequenced("K", 1)?,
+        sequenced("K", 2)?,
+        sequenced_to("metrics", "M", 1)?,
+        sequenced_to("metrics", "M", 2)?,
+    ])
     .await?;
     let orders = Orders::default().with("metrics", Order::None);
     let held = ctx.claim_by(&orders, 1).await?;
@@ -126,7 +122,7 @@ async fn unordered_events_are_claimed_independently<S: OutboxStore>(ctx: TestCon
 }
 
 async fn destinations_do_not_wait_for_each_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[sequenced("K", 1)?, sequenced_to("billing", "K", 2)?, sequenced("K", 3)?], true).await?;
+    ctx.commit(&[sequenced("K", 1)?, sequenced_to("billing", "K", 2)?, sequenced("K", 3)?]).await?;
     ctx.claim(2).await?.expect(&["K1", "K2"])?;
     ctx.claim(10).await?.expect(&[])
 }
@@ -136,7 +132,7 @@ async fn unsequenced_events_of_an_aggregate_have_one_holder<S: OutboxStore>(
 ) -> TestResult {
     let events =
         [("K", 1), ("K", 2), ("K", 3), ("K", 4), ("L", 1)].map(|(name, number)| unsequenced(name, number));
-    ctx.write(&events.into_iter().collect::<Result<Vec<_>, _>>()?, true).await?;
+    ctx.commit(&events.into_iter().collect::<Result<Vec<_>, _>>()?).await?;
     let first = ctx.claim(3).await?;
     first.expect(&["K1", "K2", "L1"])?;
     ctx.claim(10).await?.expect(&[])?;
@@ -150,7 +146,7 @@ async fn unsequenced_events_of_an_aggregate_have_one_holder<S: OutboxStore>(
 }
 
 async fn refused_unsequenced_event_blocks_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[unsequenced("K", 1)?, unsequenced("K", 2)?, unsequenced("K", 3)?], true).await?;
+    ctx.commit(&[unsequenced("K", 1)?, unsequenced("K", 2)?, unsequenced("K", 3)?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: LEASE / 4 }).await?;
     ctx.claim(10).await?.expect(&["K3"])?;
@@ -163,7 +159,7 @@ async fn unsequenced_events_follow_insertion_order_not_transaction_start<S: Outb
     ctx: TestContext<S>,
 ) -> TestResult {
     let mut waiting = ctx.sandbox.writer(true).await?;
-    ctx.write(&[unsequenced("K", 1)?], true).await?;
+    ctx.commit(&[unsequenced("K", 1)?]).await?;
     ctx.store.append(waiting.connection(), &[unsequenced("K", 2)?]).await?;
     waiting.end(true).await?;
     let first = ctx.claim(1).await?;
@@ -175,8 +171,7 @@ async fn unsequenced_events_follow_insertion_order_not_transaction_start<S: Outb
 /// With one aggregate per claim, a relay would publish one event at a time.
 async fn claim_spans_consecutively_written_aggregates<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     for name in ["L", "M", "K"] {
-        ctx.write(&(1..=400).map(|number| sequenced(name, number)).collect::<Result<Vec<_>, _>>()?, true)
-            .await?;
+        ctx.commit(&(1..=400).map(|number| sequenced(name, number)).collect::<Result<Vec<_>, _>>()?).await?;
     }
     let held = ctx.claim(30).await?;
     let expected =
@@ -185,14 +180,13 @@ async fn claim_spans_consecutively_written_aggregates<S: OutboxStore>(ctx: TestC
 }
 
 async fn claim_skips_many_blocked_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[sequenced("K", 1)?], true).await?;
+    ctx.commit(&[sequenced("K", 1)?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     for (id, numbers) in [("first", 2..700), ("second", 700..1400)] {
-        ctx.write(&numbers.map(|number| sequenced("K", number)).collect::<Result<Vec<_>, _>>()?, true)
-            .await?;
-        ctx.write(&[event(id)?], true).await?;
+        ctx.commit(&numbers.map(|number| sequenced("K", number)).collect::<Result<Vec<_>, _>>()?).await?;
+        ctx.commit(&[event(id)?]).await?;
     }
-    ctx.write(&[sequenced("L", 1)?, sequenced("L", 2)?, sequenced("L", 3)?], true).await?;
+    ctx.commit(&[sequenced("L", 1)?, sequenced("L", 2)?, sequenced("L", 3)?]).await?;
     let held = ctx.claim(4).await?;
     held.expect(&["first", "second", "L1", "L2"])?;
     ctx.complete(&held).await?;

@@ -25,7 +25,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 async fn refusal_counts_as_an_attempt_but_no_response_does_not<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
     for (verdict, attempts) in [
         (Verdict::Unanswered { after: LEASE }, 0),
         (Verdict::Refused { after: LEASE }, 1),
@@ -43,14 +43,14 @@ async fn refusal_counts_as_an_attempt_but_no_response_does_not<S: OutboxStore>(
 }
 
 async fn unanswered_event_keeps_its_position<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
-    ctx.write(&[event("2")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
+    ctx.commit(&[event("2")?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Unanswered { after: Duration::ZERO }).await?;
     ctx.claim(1).await?.expect(&["1"])
 }
 
 async fn failed_event_is_neither_claimed_nor_pruned<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.sandbox.pass(100 * HOUR).await?;
     ctx.claim(1).await?.expect(&[])?;
@@ -64,7 +64,7 @@ async fn failed_event_is_neither_claimed_nor_pruned<S: OutboxStore>(ctx: TestCon
 }
 
 async fn error_text_with_nul_is_stored_escaped<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?], true).await?;
+    ctx.commit(&[event("1")?]).await?;
     let count = ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     let error = ctx.sandbox.rows().await?.remove(0).last_error;
     ensure!(count == 1 && error.as_deref() == Some("no\\u{0} way"), "{count} was put back with {error:?}");
@@ -72,7 +72,7 @@ async fn error_text_with_nul_is_stored_escaped<S: OutboxStore>(ctx: TestContext<
 }
 
 async fn prune_deletes_only_old_published_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
+    ctx.commit(&[event("1")?, event("2")?, event("3")?, event("4")?]).await?;
     ctx.complete(&ctx.claim(3).await?).await?;
     let early = ctx.store.prune(HOUR, 10).await?;
     ensure!(early == 0, "{early} recent events were pruned");
@@ -85,7 +85,7 @@ async fn prune_deletes_only_old_published_events<S: OutboxStore>(ctx: TestContex
 async fn backlog_reports_counts_and_oldest_age<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let empty = ctx.store.backlog().await?;
     ensure!(empty == Backlog::default(), "an empty outbox has the backlog {empty:?}");
-    ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
+    ctx.commit(&[event("1")?, event("2")?, event("3")?, event("4")?]).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.sandbox.pass(HOUR).await?;
@@ -102,7 +102,7 @@ async fn backlog_reports_counts_and_oldest_age<S: OutboxStore>(ctx: TestContext<
 async fn backlog_age_includes_events_in_backoff<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut message = Message::new("{}").with_id("1");
     message.occurred_at = Some(OffsetDateTime::now_utc() - 2 * HOUR);
-    ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
+    ctx.commit(&[Event::new(Destination::new("orders"), message)?]).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: HOUR }).await?;
     let found = ctx.store.backlog().await?;
     ensure!(found.pending == 1 && found.oldest > HOUR && found.oldest < 3 * HOUR, "unexpected {found:?}");

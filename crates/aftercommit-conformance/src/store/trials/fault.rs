@@ -43,9 +43,7 @@ fn classify<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
 async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 1).await?;
     let _held = ctx.store.open().await?;
-    let Err(error) = ctx.store.open().await else {
-        return Err("a pool of one returned a second connection".into());
-    };
+    let error = ctx.store.open().await.err().ok_or("a pool of one returned a second connection")?;
     let found = classify(&ctx.store, Box::new(error));
     ensure!(found == Some(Fault::Unavailable), "a wrapped pool timeout was classified as {found:?}");
     Ok(())
@@ -57,9 +55,7 @@ async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: Sandbox<
     let found = classify(&ctx.store, Box::new(foreign));
     ensure!(found.is_none(), "a non-database error was classified as {found:?}");
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
-    let Err(error) = ctx.act(&mut session, Act::Fail).await else {
-        return Err("expected the statement to fail".into());
-    };
+    let error = ctx.act(&mut session, Act::Fail).await.err().ok_or("expected the statement to fail")?;
     let found = classify(&ctx.store, error);
     ensure!(found.is_none(), "an invalid statement was classified as {found:?}");
     Ok(session.rollback().await?)
@@ -68,9 +64,7 @@ async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: Sandbox<
 async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
-    let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
-        return Err("expected the act to fail".into());
-    };
+    let error = ctx.act(&mut session, Act::Misleading).await.err().ok_or("expected the act to fail")?;
     let found = classify(&ctx.store, error);
     ensure!(found.is_none(), "a misleading error was classified as {found:?}");
     Ok(())
@@ -79,9 +73,7 @@ async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: Sandb
 async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
-    let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
-        return Err("expected the act to fail".into());
-    };
+    let error = ctx.act(&mut session, Act::ForeignConflict).await.err().ok_or("expected the act to fail")?;
     let found = classify(&ctx.store, error);
     ensure!(found == Some(Fault::Conflict), "a serialization failure was classified as {found:?}");
     session.rollback().await?;
@@ -96,9 +88,8 @@ async fn terminated_connection_is_classified_as_unavailable<S: InboxStore>(
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
     ctx.sandbox.kill().await?;
-    let Err(error) = ctx.act(&mut session, Act::Effect("2")).await else {
-        return Err("a statement on a terminated connection succeeded".into());
-    };
+    let written = ctx.act(&mut session, Act::Effect("2")).await;
+    let error = written.err().ok_or("a statement on a terminated connection succeeded")?;
     let found = classify(&ctx.store, error);
     ensure!(found == Some(Fault::Unavailable), "the handler's connection error was classified as {found:?}");
     let found = fault(session.prove(&ctx.consumer, &one.refs()).await)?;
