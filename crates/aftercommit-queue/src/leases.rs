@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -48,17 +48,14 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn new(prefetch: usize, visibility: Duration, renews_abandoned: bool) -> Self {
-        let (in_flight, free_slots) = (Mutex::default(), Notify::new());
+        let in_flight = Mutex::default();
+        let free_slots = Notify::new();
         Self { prefetch, visibility, renews_abandoned, in_flight, free_slots, closed: AtomicBool::new(false) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<i64, InFlight>> {
-        self.in_flight.lock()
     }
 
     /// How many more messages may be claimed.
     pub(crate) fn free_slots(&self) -> usize {
-        self.prefetch.saturating_sub(self.lock().len())
+        self.prefetch.saturating_sub(self.in_flight.lock().len())
     }
 
     pub(crate) async fn wait_for_slot(&self) {
@@ -72,7 +69,7 @@ impl Leases {
 
     /// Adds claimed messages. An earlier lease on the same message is marked as lost.
     pub(crate) fn put(&self, token: Token, claims: Vec<Claimed>) -> Vec<(Held, Claimed)> {
-        let mut in_flight = self.lock();
+        let mut in_flight = self.in_flight.lock();
         let put = claims.into_iter().map(|claimed| {
             let lease = Lease { position: claimed.position, token };
             let lost = Arc::new(AtomicBool::new(false));
@@ -86,14 +83,15 @@ impl Leases {
     }
 
     pub(crate) fn to_renew(&self) -> Vec<Lease> {
-        let in_flight = self.lock();
+        let in_flight = self.in_flight.lock();
         let active = in_flight.iter().filter(|(_, entry)| entry.ends.is_none());
         active.map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// All unsettled leases, including abandoned ones.
     pub(crate) fn all(&self) -> Vec<Lease> {
-        self.lock().iter().map(|(&position, entry)| Lease { position, token: entry.token }).collect()
+        let in_flight = self.in_flight.lock();
+        in_flight.iter().map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// Removes these leases and marks them as lost.
@@ -110,7 +108,7 @@ impl Leases {
     }
 
     fn remove_with(&self, lease: Lease, last: impl FnOnce(&InFlight)) {
-        let mut in_flight = self.lock();
+        let mut in_flight = self.in_flight.lock();
         if in_flight.get(&lease.position).is_some_and(|entry| entry.token == lease.token)
             && let Some(taken) = in_flight.remove(&lease.position)
         {
@@ -121,7 +119,7 @@ impl Leases {
 
     /// Stops renewing a lease whose acker was dropped.
     pub(crate) fn abandon(&self, lease: Lease) {
-        let mut in_flight = self.lock();
+        let mut in_flight = self.in_flight.lock();
         if let Some(entry) = in_flight.get_mut(&lease.position).filter(|entry| entry.token == lease.token) {
             entry.ends = (!self.renews_abandoned).then(|| Instant::now() + self.visibility);
         }
@@ -130,7 +128,7 @@ impl Leases {
     /// Frees the slots of abandoned leases that have expired.
     pub(crate) fn expire_abandoned(&self) {
         let now = Instant::now();
-        let mut in_flight = self.lock();
+        let mut in_flight = self.in_flight.lock();
         let before = in_flight.len();
         in_flight.retain(|_, entry| entry.ends.is_none_or(|ends| ends > now));
         if in_flight.len() < before {

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-pub(crate) use crate::scan_hint::ScanHint;
+use crate::scan_hint::ScanHint;
 
 /// A key that is lower than every sequence and position.
 pub(crate) const BEFORE_ALL: &str = "-9223372036854775807";
@@ -71,11 +71,6 @@ pub(crate) trait WindowStore: Sync {
     /// Whether a window also has the leased events, and so needs room for those of another claim.
     const WINDOW_HAS_LEASED: bool = false;
 
-    fn scan_hint(&self) -> &ScanHint<Cursor<Self::Time>>;
-
-    /// Held during the first window of a claim of new events. Concurrent ones would read the same window, and all but one would find it locked.
-    fn turn(&self) -> &Mutex<()>;
-
     async fn claim_window(
         &self,
         token: &Token,
@@ -85,20 +80,34 @@ pub(crate) trait WindowStore: Sync {
     ) -> Result<Found<Self::Time>, StoreError>;
 }
 
+/// What the claims of one outbox share.
+pub(crate) struct ClaimState<T> {
+    pub(crate) hint: ScanHint<Cursor<T>>,
+    /// Held during the first window of a claim of new events. Concurrent ones would read the same window, and all but one would find it locked.
+    turn: Mutex<()>,
+}
+
+impl<T> Default for ClaimState<T> {
+    fn default() -> Self {
+        Self { hint: ScanHint::default(), turn: Mutex::default() }
+    }
+}
+
 /// Returns the claimed events in insertion order.
 pub(crate) async fn claim<S: WindowStore>(
     store: &S,
+    state: &ClaimState<S::Time>,
     token: &Token,
     lease: Duration,
     wanted: &ClaimRequest<'_>,
 ) -> Result<Vec<Claimed>, StoreError> {
     let turn = match wanted.refused {
-        Some(false) => timeout(MAX_TURN_WAIT, store.turn().lock()).await.ok(),
+        Some(false) => timeout(MAX_TURN_WAIT, state.turn.lock()).await.ok(),
         _ => None,
     };
     let mut claim =
         Claim { store, token, lease, wanted: *wanted, turn, started: Instant::now(), events: Vec::new() };
-    if let Err(error) = claim.search().await {
+    if let Err(error) = claim.search(&state.hint).await {
         if claim.events.is_empty() {
             return Err(error);
         }
@@ -138,7 +147,7 @@ impl<T> Scan<T> {
 }
 
 impl<S: WindowStore> Claim<'_, S> {
-    async fn search(&mut self) -> Result<(), StoreError> {
+    async fn search(&mut self, hint: &ScanHint<Cursor<S::Time>>) -> Result<(), StoreError> {
         let ClaimRequest { newer_than, destinations, refused, .. } = self.wanted;
         let wants_only_retries = refused.unwrap_or(false);
         let is_narrow = newer_than.is_some() || destinations.is_only() || wants_only_retries;
@@ -146,7 +155,6 @@ impl<S: WindowStore> Claim<'_, S> {
         if is_narrow {
             return self.scan(None).await.map(drop);
         }
-        let hint = self.store.scan_hint();
         if let Some(cursor) = hint.start() {
             let scan = self.scan(Some(cursor)).await?;
             let is_complete = matches!(scan, Scan::Stopped(_));

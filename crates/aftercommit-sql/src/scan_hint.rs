@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Full scans may cost one part in this many of the elapsed time.
 const FULL_SCAN_RATIO: u32 = 10;
@@ -38,7 +38,7 @@ impl<C> Default for ScanHint<C> {
 impl<C: Clone + Ord> ScanHint<C> {
     /// Returns the cursor for a partial scan, or `None` for a full scan.
     pub(crate) fn start(&self) -> Option<C> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let last = state.last.clone()?;
         let (at, full_scan) = state.full_scan?;
         // Count only the extra cost: both scans pay for the round trip.
@@ -56,18 +56,18 @@ impl<C: Clone + Ord> ScanHint<C> {
 
     /// The cursor, even if a full scan is due.
     pub(crate) fn cursor(&self) -> Option<C> {
-        self.state().last.clone()
+        self.0.lock().last.clone()
     }
 
     pub(crate) fn record_partial_scan(&self, last: Option<C>, took: Duration) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.last = last;
         state.partial_scan = Some(took);
     }
 
     /// The cursor does not move back, or each full scan would make a partial one reread the blocked events in between.
     pub(crate) fn record_full_scan(&self, last: Option<C>, took: Duration) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.last = if last.is_some() { last.max(state.last.take()) } else { None };
         state.full_scan = Some((Instant::now(), took));
         state.partial_scan = None;
@@ -75,11 +75,7 @@ impl<C: Clone + Ord> ScanHint<C> {
 
     /// Forces a full scan, because an event before the cursor is due again.
     pub(crate) fn reset(&self) {
-        self.state().last = None;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State<C>> {
-        self.0.lock()
+        self.0.lock().last = None;
     }
 }
 

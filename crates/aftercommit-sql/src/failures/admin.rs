@@ -2,7 +2,6 @@
 
 pub(super) mod changes;
 mod conditions;
-mod database;
 mod moving;
 mod overtaken;
 mod rows;
@@ -20,9 +19,10 @@ use aftercommit_inbox::driver::failures::{Record, Scope};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-pub(crate) use self::database::Admin;
 use self::moving::NewSource;
-use crate::executor::{Row, list};
+use crate::executor::{Database, Row, list};
+
+pub(crate) struct Admin(pub(crate) Box<dyn Database>);
 
 #[async_trait]
 impl FailureAdmin for Admin {
@@ -163,6 +163,14 @@ impl FailureAdmin for Admin {
 }
 
 impl Admin {
+    async fn read(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.0.select("reading stored messages", sql, &[]).await
+    }
+
+    async fn read_batch(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.0.select_batch("reading stored messages", sql).await
+    }
+
     /// Dead letters and the other rows have separate indexes. One statement reads both, so that a row that changes is seen once.
     async fn in_any_state(&self, columns: &str, query: &Query, order: &str) -> Result<Vec<Row>, StoreError> {
         let filters = conditions::filters(&*self.0, query);

@@ -106,7 +106,7 @@ impl Columns {
     }
 
     /// Returns the names and the expressions as SQL lists, and begins another row.
-    pub(super) fn take_row(&mut self) -> (String, String) {
+    fn take_row(&mut self) -> (String, String) {
         let (names, expressions): (Vec<_>, Vec<_>) = self.columns.drain(..).unzip();
         (format!("({})", list(names)), format!("({})", list(expressions)))
     }
@@ -321,30 +321,36 @@ async fn write_waiting(
     scope: &Scope,
     new: &[&Record],
 ) -> Result<(), StoreError> {
+    let dialect = db.dialect();
     let largest = new.iter().map(|record| record.message.size()).max().unwrap_or(0);
     for chunk in new.chunks((MAX_INSERT_BYTES / largest.max(1)).clamp(1, MAX_INSERT_ROWS)) {
-        let (sql, values) = insert_waiting(db.dialect(), scope, chunk);
+        let (sql, values) = insert_new(dialect, chunk, |columns, record| {
+            columns.identity(record, record.key_id);
+            columns.set("state", "'waiting'");
+            columns.set("due_at", dialect.clock.now);
+            columns.message(dialect, scope, record);
+        });
         db.write(call, &sql, &values).await?;
     }
     Ok(())
 }
 
-fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (String, Vec<Value>) {
+/// An INSERT that skips the messages which are already stored, and its parameters. `fill` sets the same columns for each item.
+pub(super) fn insert_new<T>(
+    dialect: &Dialect,
+    items: &[T],
+    fill: impl Fn(&mut Columns, &T),
+) -> (String, Vec<Value>) {
     let mut columns = Columns::default();
     let mut names = String::new();
-    let rows = list(records.iter().map(|record| {
-        columns.identity(record, record.key_id);
-        columns.set("state", "'waiting'");
-        columns.set("due_at", dialect.clock.now);
-        columns.message(dialect, scope, record);
+    let rows = list(items.iter().map(|item| {
+        fill(&mut columns, item);
         let row;
         (names, row) = columns.take_row();
         row
     }));
-    (
-        format!("INSERT INTO {{failures}} {names} VALUES {rows} {}", dialect.skip_duplicate("fingerprint")),
-        columns.values,
-    )
+    let on_duplicate = dialect.skip_duplicate("fingerprint");
+    (format!("INSERT INTO {{failures}} {names} VALUES {rows} {on_duplicate}"), columns.values)
 }
 
 /// For statements that select rows by id. Written plainly, it would let a planner with stale statistics scan a partial index.

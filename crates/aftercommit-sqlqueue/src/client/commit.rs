@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use parking_lot::MutexGuard;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::oneshot;
 
 use super::slot::ConnectionSlot;
-use super::write::{Job, Queue, Waiting, Write};
+use super::write::{Job, Waiting, Write};
 use super::{File, open};
 use crate::error::{FileError, FileFault};
 
@@ -28,7 +27,7 @@ impl Writer {
     }
 
     fn next_jobs(&mut self) -> Option<Vec<Box<dyn Job>>> {
-        let mut queue = self.file.queue();
+        let mut queue = self.file.waiting.lock();
         let count = queue.jobs.len().min(MAX_JOBS);
         self.is_done = count == 0;
         queue.has_writer = !self.is_done;
@@ -40,7 +39,7 @@ impl Drop for Writer {
     /// The file can outlive this task's runtime. The waiting writes then fail, and the next one starts a new task.
     fn drop(&mut self) {
         if !self.is_done {
-            let abandoned = std::mem::take(&mut *self.file.queue());
+            let abandoned = std::mem::take(&mut *self.file.waiting.lock());
             drop(abandoned);
         }
     }
@@ -58,7 +57,7 @@ impl File {
         let (listener, answer) = oneshot::channel();
         let job = Box::new(Waiting { write, answer: None, listener });
         let had_writer = {
-            let mut queue = self.queue();
+            let mut queue = self.waiting.lock();
             queue.jobs.push_back(job);
             std::mem::replace(&mut queue.has_writer, true)
         };
@@ -67,10 +66,6 @@ impl File {
             tokio::spawn(Writer { file: Arc::clone(self), is_done: false }.run());
         }
         answer.await.unwrap_or_else(|_| Err(FileError::new(&self.path, FileFault::Interrupted)))
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.waiting.lock()
     }
 
     async fn commit(&self, mut jobs: Vec<Box<dyn Job>>) {

@@ -25,7 +25,7 @@ use super::options::MySqlOutboxOptions;
 use super::syntax::{DIALECT, NO_OP, NOW, text};
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
 use crate::executor::{Database, Durability, Executor as _, OutboxExecutor, list, or_null};
-use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
@@ -66,8 +66,7 @@ pub struct MySqlOutbox {
     inbox: MySqlInbox,
     statements: Arc<OutboxSql>,
     scheduler: Arc<Scheduler>,
-    scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    claims: Arc<ClaimState<OffsetDateTime>>,
     waiting: Arc<WaitingCommits>,
 }
 
@@ -125,14 +124,7 @@ impl MySqlOutbox {
 
     pub(super) fn from_inbox(inbox: MySqlInbox) -> Self {
         let statements = Arc::new(OutboxSql::for_tables(Backend::MySql, &inbox.0.tables));
-        Self {
-            inbox,
-            statements,
-            scheduler: Arc::default(),
-            scan_hint: Arc::default(),
-            turn: Arc::default(),
-            waiting: Arc::default(),
-        }
+        Self { inbox, statements, scheduler: Arc::default(), claims: Arc::default(), waiting: Arc::default() }
     }
 
     /// Applies each SET list to those of its events that the token still holds, and returns their number.
@@ -179,7 +171,7 @@ impl_outbox_store!(
             if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &lock, wanted).await? {
                 return Ok(Vec::new());
             }
-            outbox_claim::claim(self, token, lease, wanted).await
+            outbox_claim::claim(self, &self.claims, token, lease, wanted).await
         }
 
         async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -214,7 +206,7 @@ impl_outbox_store!(
             let changes = Vec::from_iter(groups.iter().map(|(set, ids)| (set.clone(), ids.as_slice())));
             let released = self.update_held("releasing unpublished events", token, &changes).await;
             if is_due {
-                self.scan_hint.reset();
+                self.claims.hint.reset();
             }
             released
         }

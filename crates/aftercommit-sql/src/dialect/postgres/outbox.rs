@@ -28,7 +28,7 @@ use super::options::PgOutboxOptions;
 use super::{fault, standalone};
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
 use crate::executor::{Database, OutboxExecutor, Row, Value, bind};
-use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
@@ -64,8 +64,7 @@ use replication::UnconfirmedCommits;
 pub struct PgOutbox {
     inbox: PgInbox,
     scheduler: Arc<Scheduler>,
-    scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    claims: Arc<ClaimState<OffsetDateTime>>,
     heads: Arc<Heads>,
     prune_hint: Arc<PruneHint>,
     unconfirmed: Arc<UnconfirmedCommits>,
@@ -128,23 +127,11 @@ impl PgOutbox {
         Self {
             inbox,
             scheduler: Arc::default(),
-            scan_hint: Arc::default(),
-            turn: Arc::default(),
+            claims: Arc::default(),
             heads: Arc::default(),
             prune_hint: Arc::default(),
             unconfirmed: Arc::default(),
         }
-    }
-
-    /// Runs one statement in its own transaction.
-    async fn run(
-        &self,
-        call: &'static str,
-        begin: SqlStr,
-        query: Query<'_, Postgres, PgArguments>,
-    ) -> Result<Vec<PgRow>, StoreError> {
-        let query = query.persistent(self.inbox.options().named_statements);
-        standalone::run(&mut self.inbox.open_in_turn().await?, call, begin, query).await
     }
 
     /// Runs a statement that returns the number of changed rows, and commits it durably.
@@ -157,6 +144,7 @@ impl PgOutbox {
         first(call, &self.run_durably(call, query).await?, row::count)
     }
 
+    /// Runs a statement that returns one row, in its own transaction.
     async fn fetch_one<T>(
         &self,
         call: &'static str,
@@ -164,7 +152,9 @@ impl PgOutbox {
         query: Query<'_, Postgres, PgArguments>,
         read: impl FnOnce(&PgRow) -> Result<T, sqlx::Error> + Send,
     ) -> Result<T, StoreError> {
-        first(call, &self.run(call, begin, query).await?, read)
+        let query = query.persistent(self.inbox.options().named_statements);
+        let rows = standalone::run(&mut self.inbox.open_in_turn().await?, call, begin, query).await?;
+        first(call, &rows, read)
     }
 }
 
@@ -207,7 +197,7 @@ impl_outbox_store!(
             if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, lock, wanted).await? {
                 return Ok(Vec::new());
             }
-            outbox_claim::claim(self, token, lease, wanted).await
+            outbox_claim::claim(self, &self.claims, token, lease, wanted).await
         }
 
         async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -245,7 +235,7 @@ impl_outbox_store!(
                 .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
             let released = self.count_durably("releasing unpublished events", query).await;
             if is_due {
-                self.scan_hint.reset();
+                self.claims.hint.reset();
             }
             released
         }

@@ -1,6 +1,5 @@
 mod commit;
 mod failures;
-mod lookup;
 pub(super) mod replication;
 mod role;
 
@@ -17,14 +16,14 @@ use sqlx::{AssertSqlSafe, Connection as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, roll_back, with_timeout};
-use super::fault;
 use super::inbox::Shared;
 use super::installation::Installation;
-use super::prepared::Literal;
+use super::prepared::{Literal, inline};
 use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::removal::Preparation;
 use super::time_settings::TimeSettings;
+use super::{fault, standalone};
 use crate::counters;
 use crate::dialect::forwarding::impl_session;
 use crate::names::shared_sql;
@@ -382,7 +381,17 @@ impl_session!(
             consumer: &ConsumerName,
             ids: &[&MessageId],
         ) -> Result<Vec<bool>, StoreError> {
-            self.find_records(consumer, ids).await
+            const CALL: &str = "looking up inbox records";
+            const SQL: &str =
+                "SELECT message_id FROM {messages} WHERE consumer_name = $1 AND message_id = ANY ($2)";
+            let arguments = [Literal::text(consumer.as_str()), Literal::array(&texts(ids))];
+            let sql = inline(SQL, &self.installed.tables, &arguments);
+            let rows = standalone::script(self, CALL, &sql).await?;
+            let found: Vec<(String,)> = standalone::decode(CALL, &rows)?;
+            if !found.is_empty() {
+                self.confirm_duplicate("").await?;
+            }
+            Ok(claim_results(ids, found.into_iter().map(|(id,)| id).collect()))
         }
 
         async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {

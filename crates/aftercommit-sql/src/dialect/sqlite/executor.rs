@@ -108,7 +108,7 @@ impl Database for SqliteInbox {
     }
 
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        fetch(&mut *self.acquire().await?, self.tables().fill(sql), values)
+        fetch(&mut *self.acquire().await?, self.0.tables.fill(sql), values)
             .await
             .map_err(|source| self.error(call, source))
     }

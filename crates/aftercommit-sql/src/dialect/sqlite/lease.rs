@@ -36,7 +36,7 @@ impl_lease_store!(
             duration: Duration,
         ) -> Result<Vec<Acquisition>, StoreError> {
             const CALL: &str = "acquiring leases";
-            let statements = [&self.leases().acquire, &self.leases().status];
+            let statements = [&self.0.leases.acquire, &self.0.leases.status];
             let queries =
                 keys.iter().flat_map(|key| statements.map(|sql| self.lease_query(sql, key, duration)));
             let rows = standalone::run_all(session, CALL, queries.collect()).await?;
@@ -44,7 +44,7 @@ impl_lease_store!(
         }
 
         async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
-            let query = self.lease_query(&self.leases().renew, key, duration);
+            let query = self.lease_query(&self.0.leases.renew, key, duration);
             Ok(!standalone::run(&mut self.open().await?, "renewing a lease", query).await?.is_empty())
         }
 
@@ -54,7 +54,7 @@ impl_lease_store!(
             key: &LeaseKey,
             after: Duration,
         ) -> Result<bool, StoreError> {
-            let query = self.lease_query(&self.leases().release, key, after);
+            let query = self.lease_query(&self.0.leases.release, key, after);
             Ok(!standalone::run(session, "releasing a lease", query).await?.is_empty())
         }
 
@@ -66,12 +66,12 @@ impl_lease_store!(
             const CALL: &str = "completing a lease";
             let query = |sql| self.lease_query(sql, key, Duration::ZERO);
             let failed = |source| self.error(CALL, source);
-            for statement in [&self.leases().delete_first, &self.leases().complete] {
+            for statement in [&self.0.leases.delete_first, &self.0.leases.complete] {
                 if query(statement).execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
                     return Ok(Ok(()));
                 }
             }
-            let rows = query(&self.leases().status).fetch_all(db).await.map_err(failed)?;
+            let rows = query(&self.0.leases.status).fetch_all(db).await.map_err(failed)?;
             Ok(Err(not_held(self.decode(CALL, &rows)?.pop().unwrap_or_default())))
         }
 

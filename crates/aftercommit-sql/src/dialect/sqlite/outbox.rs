@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::StoreError;
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::OutboxStore;
 use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, WakeHandle};
@@ -22,11 +22,11 @@ use time::OffsetDateTime;
 
 use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
+use super::standalone;
 use super::transaction::SqliteWriteTransaction;
-use super::{fault, standalone};
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
 use crate::executor::{Database, Durability, OutboxExecutor};
-use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
@@ -59,15 +59,14 @@ pub struct SqliteOutbox {
     inbox: SqliteInbox,
     sql: Arc<Statements>,
     scheduler: Arc<Scheduler>,
-    scan_hint: Arc<ScanHint<Cursor<String>>>,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    claims: Arc<ClaimState<String>>,
 }
 
 impl SqliteOutbox {
     /// Opens or creates a database file, in WAL mode and synced at every commit.
     ///
     /// # Errors
-    /// [`Fault::Unavailable`] if the file cannot be opened.
+    /// As for [`SqliteInbox::open`].
     ///
     /// # Cancel safety
     /// Cancel safe: a dropped future leaves no connection open, but may have created the file.
@@ -120,8 +119,8 @@ impl SqliteOutbox {
     }
 
     pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
-        let sql = Arc::new(Statements::new(inbox.options()));
-        Self { inbox, sql, scheduler: Arc::default(), scan_hint: Arc::default(), turn: Arc::default() }
+        let sql = Arc::new(Statements::new(&inbox.0.options));
+        Self { inbox, sql, scheduler: Arc::default(), claims: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.
@@ -131,11 +130,6 @@ impl SqliteOutbox {
         query: Query<'_, Sqlite, SqliteArguments>,
     ) -> Result<Vec<SqliteRow>, StoreError> {
         standalone::run(&mut self.inbox.open().await?, call, query).await
-    }
-
-    fn decode_error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
-        let file = self.inbox.pool().connect_options();
-        fault::error(file.get_filename(), Fault::Schema, call, source)
     }
 }
 
@@ -173,7 +167,7 @@ impl_outbox_store!(
             if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, "true", &poll).await? {
                 return self.inbox.expect_same_file("claiming events").await.map(|()| Vec::new());
             }
-            outbox_claim::claim(self, token, lease, wanted).await
+            outbox_claim::claim(self, &self.claims, token, lease, wanted).await
         }
 
         async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -202,7 +196,7 @@ impl_outbox_store!(
             let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
             let released = self.run("releasing unpublished events", query).await;
             if has_due {
-                self.scan_hint.reset();
+                self.claims.hint.reset();
             }
             Ok(released?.len())
         }

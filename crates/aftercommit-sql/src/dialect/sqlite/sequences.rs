@@ -22,7 +22,7 @@ impl SequenceStore for SqliteInbox {
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
         let failed = |source| self.error(CALL, source);
-        let query = sqlx::query_scalar(self.sequences().advance.clone())
+        let query = sqlx::query_scalar(self.0.sequences.advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
@@ -32,7 +32,7 @@ impl SequenceStore for SqliteInbox {
             Some(now) => return Ok(Advance::After(now)),
             None => {}
         }
-        let query = sqlx::query_scalar(self.sequences().last.clone()).bind(consumer.as_str()).bind(aggregate);
+        let query = sqlx::query_scalar(self.0.sequences.last.clone()).bind(consumer.as_str()).bind(aggregate);
         query.fetch_one(db).await.map(Advance::After).map_err(failed)
     }
 
@@ -47,7 +47,7 @@ impl SequenceStore for SqliteInbox {
     ) -> Result<Advance, StoreError> {
         let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
         if advance == Advance::Next {
-            let query = sqlx::query(self.sequences().record_source.clone())
+            let query = sqlx::query(self.0.sequences.record_source.clone())
                 .bind(consumer.as_str())
                 .bind(aggregate)
                 .bind(source);
@@ -63,7 +63,7 @@ impl SequenceStore for SqliteInbox {
         aggregate: &str,
     ) -> Result<Vec<String>, StoreError> {
         let query =
-            sqlx::query_scalar(self.sequences().sources.clone()).bind(consumer.as_str()).bind(aggregate);
+            sqlx::query_scalar(self.0.sequences.sources.clone()).bind(consumer.as_str()).bind(aggregate);
         query.fetch_all(db).await.map_err(|source| self.error(CALL, source))
     }
 

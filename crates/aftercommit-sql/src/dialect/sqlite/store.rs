@@ -27,7 +27,6 @@ use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
 use crate::dialect::forwarding::{impl_inbox_admin, impl_inbox_store};
 use crate::lease;
-use crate::names::Tables;
 use crate::sharing::Sharing;
 
 /// The consumers share one connection, and a writer keeps one while it waits for the write lock.
@@ -143,7 +142,7 @@ impl SqliteInbox {
     /// For the CLI: the quoted name of `inbox_mirror`.
     #[doc(hidden)]
     pub async fn mirror_table(&self) -> Result<String, StoreError> {
-        Ok(self.tables().fill("{mirror}"))
+        Ok(self.0.tables.fill("{mirror}"))
     }
 
     /// Returns what [`check`](InboxStore::check) only logs: an SQLite library that can corrupt the file.
@@ -185,33 +184,21 @@ impl SqliteInbox {
         rows: &[SqliteRow],
     ) -> Result<Vec<T>, StoreError> {
         let decoded: Result<_, _> = rows.iter().map(T::from_row).collect();
-        decoded.map_err(|source| fault::error(&self.0.file(), Fault::Schema, call, source))
+        decoded.map_err(|source| self.decode_error(call, source))
+    }
+
+    pub(super) fn decode_error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
+        fault::error(&self.0.file(), Fault::Schema, call, source)
     }
 
     pub(super) fn error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
         fault::error(&self.0.file(), fault::of_own(&source), call, source)
     }
 
-    pub(super) fn tables(&self) -> &Tables {
-        &self.0.tables
-    }
-
-    pub(super) fn leases(&self) -> &lease::Statements {
-        &self.0.leases
-    }
-
     /// Returns an outbox with the same pool and options. [`migrate`](Self::migrate) creates the tables of both.
     #[must_use]
     pub fn outbox(&self) -> SqliteOutbox {
         SqliteOutbox::from_inbox(self.clone())
-    }
-
-    pub(super) fn options(&self) -> &SqliteInboxOptions {
-        &self.0.options
-    }
-
-    pub(super) fn sequences(&self) -> &sequence_sql::Statements {
-        &self.0.sequences
     }
 
     /// Begins a write transaction, which waits in order with this process's consumers, relays and other such transactions.
@@ -297,11 +284,8 @@ impl_inbox_store!(
         }
 
         async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-            let sql = self
-                .0
-                .options
-                .tables()
-                .sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
+            let sql =
+                self.0.tables.sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
             let found =
                 sqlx::query_scalar(sql).bind(consumer.as_str()).fetch_one(&mut *self.acquire().await?).await;
             found.map_err(|source| self.error("reading the inbox", source))

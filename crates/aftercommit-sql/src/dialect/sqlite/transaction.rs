@@ -88,7 +88,7 @@ impl SqliteWriteTransaction {
 
 /// The wait is bounded, because the caller itself may hold the write lock.
 async fn lock(inbox: &SqliteInbox, lock: &Arc<Mutex<()>>) -> Result<OwnedMutexGuard<()>, StoreError> {
-    let limit = inbox.options().busy_timeout;
+    let limit = inbox.0.options.busy_timeout;
     timeout(limit, Arc::clone(lock).lock_owned()).await.map_err(|_| {
         let what = format!(
             "beginning a transaction failed in {}: this process's other writers did not finish within {limit:?}; inside a handler \

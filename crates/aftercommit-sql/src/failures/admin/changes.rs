@@ -11,7 +11,7 @@ use super::{conditions, rows};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};
 use crate::failures::auto_replays::NO_TRIGGER;
 use crate::failures::keys::{delete_empty_keys, key_ids};
-use crate::failures::storing::Columns;
+use crate::failures::storing::insert_new;
 use crate::failures::successors;
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
@@ -238,9 +238,7 @@ pub(super) async fn import(
 }
 
 fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, DeadLetter)]) -> (String, Vec<Value>) {
-    let mut columns = Columns::default();
-    let mut names = String::new();
-    let rows = list(letters.iter().map(|(record, letter)| {
+    insert_new(dialect, letters, |columns, (record, letter)| {
         columns.identity(record, record.key_id);
         columns.message(dialect, scope, record);
         columns.set("state", "'dead'");
@@ -259,12 +257,5 @@ fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, DeadLetter)
                 HistoryItem::last_failure(letter).into_iter().chain([HistoryItem::action("imported")]),
             )),
         );
-        let row;
-        (names, row) = columns.take_row();
-        row
-    }));
-    (
-        format!("INSERT INTO {{failures}} {names} VALUES {rows} {}", dialect.skip_duplicate("fingerprint")),
-        columns.values,
-    )
+    })
 }

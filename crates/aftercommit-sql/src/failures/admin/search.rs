@@ -12,8 +12,7 @@ use aftercommit_inbox::dead_letters::{Query, State};
 use aftercommit_inbox::driver::dead_letters::Cursor;
 use aftercommit_inbox::driver::failures::may_contain;
 
-use super::conditions;
-use super::database::Admin;
+use super::{Admin, conditions};
 use crate::executor::{Database, Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.

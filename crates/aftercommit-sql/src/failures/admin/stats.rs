@@ -4,9 +4,8 @@ use aftercommit_core::StoreError;
 use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::dead_letters::{Backlog, Cause, Matches, Span, Stats};
 
-use super::conditions;
-use super::database::Admin;
 use super::rows::text;
+use super::{Admin, conditions};
 use crate::executor::{Row, list};
 
 pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {

@@ -18,7 +18,7 @@ use super::super::session::MySqlSession;
 use super::super::syntax::{DIALECT, NO_OP, NOW, text};
 use super::{DUE, MySqlOutbox};
 use crate::executor::{Executor as _, Row, list};
-use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
+use crate::outbox_claim::{Cursor, Found, Window, WindowStore};
 use crate::outbox_poll::selected;
 use crate::outbox_row::{EventRow as _, claimed};
 
@@ -276,14 +276,6 @@ impl WindowStore for MySqlOutbox {
     type Time = OffsetDateTime;
 
     const WINDOW_HAS_LEASED: bool = true;
-
-    fn scan_hint(&self) -> &ScanHint<Cursor<OffsetDateTime>> {
-        &self.scan_hint
-    }
-
-    fn turn(&self) -> &tokio::sync::Mutex<()> {
-        &self.turn
-    }
 
     async fn claim_window(
         &self,

@@ -7,7 +7,7 @@
 use std::error::Error as _;
 
 use aftercommit_core::{Fault, StoreError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sqlx::Row as _;
 use sqlx::mysql::MySqlRow;
 
@@ -24,17 +24,11 @@ const WAITING: &str = "an earlier commit has not returned, so the relay publishe
 #[derive(Default)]
 pub(super) struct WaitingCommits(Mutex<Vec<u64>>);
 
-impl WaitingCommits {
-    fn tags(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.0.lock()
-    }
-}
-
 impl MySqlOutbox {
     /// Opens a session, unless the server still runs a commit that got no response.
     pub(super) async fn open_to_write(&self) -> Result<MySqlSession, StoreError> {
         let mut session = self.inbox.open_in_turn().await?;
-        let tags = self.waiting.tags().clone();
+        let tags = self.waiting.0.lock().clone();
         for tag in tags {
             // A user sees its own threads without a privilege. `concat` keeps this query from matching its own text.
             let sql = format!(
@@ -46,7 +40,7 @@ impl MySqlOutbox {
                 }
                 Err(error) if error.fault() == Fault::Unavailable => return Err(error),
                 // Only the limit on threads depends on this view, so publishing resumes on a server that lacks it.
-                _ => self.waiting.tags().retain(|waiting| *waiting != tag),
+                _ => self.waiting.0.lock().retain(|waiting| *waiting != tag),
             }
         }
         Ok(session)
@@ -70,7 +64,7 @@ impl MySqlOutbox {
             if !matches!(error.source().and_then(|source| source.downcast_ref()), Some(sqlx::Error::Io(_))) {
                 return error;
             }
-            self.waiting.tags().push(tag);
+            self.waiting.0.lock().push(tag);
             let what = "the commit was not confirmed; check the server and any semisynchronous replica";
             StoreError::new(Fault::Unavailable, what).with_source(error)
         })?;

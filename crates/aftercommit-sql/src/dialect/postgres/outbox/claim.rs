@@ -9,19 +9,11 @@ use time::OffsetDateTime;
 
 use super::super::fault;
 use super::{PgOutbox, row};
-use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
+use crate::outbox_claim::{Found, Window, WindowStore};
 
 #[async_trait]
 impl WindowStore for PgOutbox {
     type Time = OffsetDateTime;
-
-    fn scan_hint(&self) -> &ScanHint<Cursor<OffsetDateTime>> {
-        &self.scan_hint
-    }
-
-    fn turn(&self) -> &tokio::sync::Mutex<()> {
-        &self.turn
-    }
 
     async fn claim_window(
         &self,

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 /// How long a full lookup is relied on, and how long a queue without claims is remembered.
@@ -64,7 +64,7 @@ struct Entry {
 impl Heads {
     /// Returns the queues that have an anchor, the most recently claimed first.
     pub(super) fn columns(&self, now: Instant) -> Columns {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.queues.retain(|_, entry| now < entry.claimed_at + MAX_AGE);
         let mut anchored = Vec::from_iter(
             state.queues.iter().filter_map(|(queue, entry)| Some((queue, entry.anchor?, entry))),
@@ -88,7 +88,7 @@ impl Heads {
 
     /// Only a claim that `is_full` has left a backlog, and adds queues.
     pub(super) fn record(&self, heads: Vec<(Queue, Head)>, is_full: bool, now: Instant) {
-        let queues = &mut self.state().queues;
+        let queues = &mut self.0.lock().queues;
         for (queue, head) in heads {
             let previous = queues.remove(&queue).map(|entry| entry.head.key);
             let may_add = is_full && queues.len() < MAX_QUEUES;
@@ -101,17 +101,13 @@ impl Heads {
 
     /// Whether a claim may search the index for other queues. Otherwise it uses the remembered ones.
     pub(super) fn may_search(&self, now: Instant) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.queues.is_empty() || state.next_search.is_none_or(|at| at <= now)
     }
 
     pub(super) fn record_search(&self, started: Instant, took: Duration) {
-        self.state().next_search =
+        self.0.lock().next_search =
             Some(started + (took.saturating_sub(FAST_SEARCH) * SEARCH_RATIO).min(MAX_AGE));
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
     }
 }
 

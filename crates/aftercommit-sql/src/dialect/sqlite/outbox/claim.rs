@@ -13,19 +13,11 @@ use sqlx::{Row as _, SqlStr};
 
 use super::super::standalone;
 use super::{SqliteOutbox, row};
-use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
+use crate::outbox_claim::{Cursor, Found, Window, WindowStore};
 
 #[async_trait]
 impl WindowStore for SqliteOutbox {
     type Time = String;
-
-    fn scan_hint(&self) -> &ScanHint<Cursor<String>> {
-        &self.scan_hint
-    }
-
-    fn turn(&self) -> &tokio::sync::Mutex<()> {
-        &self.turn
-    }
 
     async fn claim_window(
         &self,
@@ -64,7 +56,7 @@ impl WindowStore for SqliteOutbox {
             let events = events.collect::<Result<_, sqlx::Error>>()?;
             Ok(Found { events, end: end.first().map(row::cursor).transpose()? })
         };
-        let mut found = read().map_err(|source| self.decode_error(CALL, source))?;
+        let mut found = read().map_err(|source| self.inbox.decode_error(CALL, source))?;
         if !non_utf8.is_empty() {
             self.fail_non_utf8(token, &non_utf8, &mut found.events).await?;
         }
@@ -84,7 +76,7 @@ impl SqliteOutbox {
         const CALL: &str = "marking non-UTF-8 events as failed";
         const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8; append a corrected event and discard this one";
         let read: Result<Vec<_>, _> = non_utf8.iter().map(crate::outbox_row::claimed).collect();
-        let read = read.map_err(|source| self.decode_error(CALL, source))?;
+        let read = read.map_err(|source| self.inbox.decode_error(CALL, source))?;
         let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
         let query =
             sqlx::query(self.sql.fail_non_utf8.clone()).bind(token.as_str()).bind(positions).bind(REASON);
