@@ -78,12 +78,8 @@ impl ScanWindow {
 
     /// How long the last full scan took if it was exhaustive, else zero.
     pub(crate) fn exhaustive_scan_took(&self) -> Duration {
-        self.shared
-            .lock()
-            .exhaustive_scan
-            .filter(|_| !self.has_more)
-            .map(|(_, took)| took)
-            .unwrap_or_default()
+        let last_scan = self.shared.lock().exhaustive_scan.filter(|_| !self.has_more);
+        last_scan.map_or(Duration::ZERO, |(_, took)| took)
     }
 
     /// Forces a full scan.
