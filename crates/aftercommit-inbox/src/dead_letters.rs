@@ -128,8 +128,8 @@ impl DeadLetters {
     /// The maximum number of skipped dead letters to hold before the scan stops. Default: 65,535. They stay
     /// unacknowledged until the scan is closed. It also limits how many are read ahead to restore their order.
     #[must_use]
-    pub const fn max_skipped(mut self, letters: u16) -> Self {
-        self.max_skipped = letters;
+    pub const fn max_skipped(mut self, count: u16) -> Self {
+        self.max_skipped = count;
         self
     }
 

@@ -193,11 +193,11 @@ impl Settler {
     }
 
     async fn dead_letter(&self, delivery: Delivery, mut diagnostics: Diagnostics, id: Option<MessageId>) {
-        let letter = |diagnostics: &Diagnostics, delivery: &Delivery| {
+        let copy = |diagnostics: &Diagnostics, delivery: &Delivery| {
             Some(diagnostics.dead_letter(&delivery.message, self.dead_letter.clone()))
         };
         let Some((delivery, receipt)) =
-            self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, None, letter).await
+            self.publish(delivery, &mut diagnostics, &self.dead_letter_gate, None, copy).await
         else {
             return;
         };

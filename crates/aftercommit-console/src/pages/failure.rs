@@ -48,30 +48,32 @@ impl Target {
 
 pub(super) async fn show(session: Session, Params(target): Params<Target>) -> PageResult {
     let detail = target.find(&session).await?;
-    let (entry, letter) = (&detail.entry, &detail.entry.letter);
-    let (id, origin) = (letter.message_id.as_ref().map(ToString::to_string), letter.origin.as_ref());
+    let entry = &detail.entry;
+    let dead_letter = &entry.letter;
+    let id = dead_letter.message_id.as_ref().map(ToString::to_string);
+    let origin = dead_letter.origin.as_ref();
     let time = |time: Option<OffsetDateTime>| time.map(|_| time.absolute());
     let own = [
-        ("Consumer", letter.consumer.clone()),
+        ("Consumer", dead_letter.consumer.clone()),
         ("Source", Some(entry.source.clone())),
-        ("Type", letter.event_type.clone()),
-        ("Aggregate", letter.aggregate_id.clone()),
-        ("Attempts", letter.attempts.map(|attempts| attempts.to_string())),
-        ("Occurred", time(letter.occurred_at)),
-        ("First failed", time(letter.first_failed_at)),
-        ("Last failed", time(letter.last_failed_at)),
+        ("Type", dead_letter.event_type.clone()),
+        ("Aggregate", dead_letter.aggregate_id.clone()),
+        ("Attempts", dead_letter.attempts.map(|attempts| attempts.to_string())),
+        ("Occurred", time(dead_letter.occurred_at)),
+        ("First failed", time(dead_letter.first_failed_at)),
+        ("Last failed", time(dead_letter.last_failed_at)),
         ("Due", time(entry.due_at)),
         ("Published to", origin.and_then(|origin| super::given(&origin.destination))),
         ("Routing key", origin.and_then(|origin| origin.routing_key.clone())),
         ("Position", origin.and_then(|origin| origin.position.clone())),
     ];
-    let scope = Selection::of(entry.state, letter.consumer.as_deref().unwrap_or_default());
+    let scope = Selection::of(entry.state, dead_letter.consumer.as_deref().unwrap_or_default());
     Ok(render(&Failure {
         layout: Layout::new(&session, "failures", id.as_deref().unwrap_or("Message without an id")),
         names: names(entry.state),
         fields: fields(own.into_iter().chain(envelope(&detail.message))),
         this: Selection { row: Some(entry.row), id, ..scope.clone() },
-        same_cause: Selection { cause: letter.error.as_deref().map(cause), ..scope },
+        same_cause: Selection { cause: dead_letter.error.as_deref().map(cause), ..scope },
         message: Content::new(&detail.message, format!("failure-body?row={}", entry.row)),
         detail,
     }))

@@ -87,14 +87,14 @@ struct Match {
 }
 
 impl Match {
-    fn of_stored(FailureEntry { row, letter, state, stored_at, .. }: FailureEntry) -> Self {
+    fn of_stored(FailureEntry { row, letter: dead_letter, state, stored_at, .. }: FailureEntry) -> Self {
         Self {
-            id: letter.message_id.map_or_else(|| "No id".to_owned(), |id| id.to_string()),
+            id: dead_letter.message_id.map_or_else(|| "No id".to_owned(), |id| id.to_string()),
             link: format!("failure?row={row}"),
             state: names(state).badge,
-            owner: letter.consumer.or_dash(),
-            event_type: letter.event_type,
-            at: letter.last_failed_at.or(stored_at),
+            owner: dead_letter.consumer.or_dash(),
+            event_type: dead_letter.event_type,
+            at: dead_letter.last_failed_at.or(stored_at),
         }
     }
 

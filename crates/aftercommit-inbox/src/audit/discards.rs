@@ -35,15 +35,15 @@ impl Discarded {
         Self { message_id: Some(id.to_owned()), ..Self::default() }
     }
 
-    pub(crate) fn letter(letter: &DeadLetter) -> Self {
-        let origin = letter.origin.as_ref().map(|origin| match &origin.position {
+    pub(crate) fn dead_letter(dead_letter: &DeadLetter) -> Self {
+        let origin = dead_letter.origin.as_ref().map(|origin| match &origin.position {
             Some(position) => format!("{} at {position}", origin.destination),
             None => origin.destination.clone(),
         });
         Self {
             number: 0,
-            message_id: letter.message_id.as_ref().map(|id| id.as_str().to_owned()),
-            consumer: letter.consumer.clone(),
+            message_id: dead_letter.message_id.as_ref().map(|id| id.as_str().to_owned()),
+            consumer: dead_letter.consumer.clone(),
             origin: origin.filter(|origin| !origin.is_empty()),
         }
     }

@@ -32,8 +32,8 @@ impl Browsing {
     pub async fn next(&mut self) -> Result<Option<Seen>, DeadLetterError> {
         while let Some(Entry { delivery, .. }) = self.reader.next().await? {
             // The delivery is left unsettled, so closing the source releases it.
-            if let Some(letter) = self.reader.select(&delivery) {
-                return Ok(Some(Seen { letter, message: Arc::clone(&delivery.message) }));
+            if let Some(dead_letter) = self.reader.select(&delivery) {
+                return Ok(Some(Seen { letter: dead_letter, message: Arc::clone(&delivery.message) }));
             }
         }
         Ok(None)

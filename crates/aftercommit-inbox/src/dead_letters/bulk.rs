@@ -232,15 +232,15 @@ impl Run<'_> {
     /// Returns the intended outcome of each dead letter.
     async fn plan(&mut self, batch: &[Seen]) -> Result<Vec<Outcome>, DeadLetterError> {
         let DeadLetters { inbox, retention, .. } = &self.taking.dead_letters;
-        let letters = Vec::from_iter(batch.iter().map(|seen| &seen.letter));
+        let dead_letters = Vec::from_iter(batch.iter().map(|seen| &seen.letter));
         let objections = match inbox {
-            Some(inbox) if self.bulk.checks_inbox() => inbox.objections(&letters, *retention).await?,
+            Some(inbox) if self.bulk.checks_inbox() => inbox.objections(&dead_letters, *retention).await?,
             _ => vec![None; batch.len()],
         };
-        let plan = batch.iter().zip(objections).map(|(Seen { letter, message }, objection)| {
-            let fingerprint = fingerprint(letter, message);
+        let plan = batch.iter().zip(objections).map(|(Seen { letter: dead_letter, message }, objection)| {
+            let fingerprint = fingerprint(dead_letter, message);
             let objection = self.taking.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
-            let outcome = self.bulk.decide(objection, letter.ordering_key.clone(), &mut self.blocked);
+            let outcome = self.bulk.decide(objection, dead_letter.ordering_key.clone(), &mut self.blocked);
             self.taking.replayed.extend(matches!(outcome, Outcome::Replayed).then_some(fingerprint));
             outcome
         });
@@ -262,10 +262,10 @@ impl Run<'_> {
             return Ok(());
         }
         self.taking.check_held()?;
-        let letters = |of: &[usize]| Vec::from_iter(of.iter().map(|index| &batch[*index].letter));
-        self.taking.prepare(&letters(&replays), &letters(&discards)).await?;
+        let select = |of: &[usize]| Vec::from_iter(of.iter().map(|index| &batch[*index].letter));
+        self.taking.prepare(&select(&replays), &select(&discards)).await?;
         // None is withdrawn: an acknowledgement that fails may still have reached the broker.
-        let discarded = Vec::from_iter(letters(&discards).into_iter().map(Discarded::letter));
+        let discarded = Vec::from_iter(select(&discards).into_iter().map(Discarded::dead_letter));
         self.bulk.discards.add(discarded).await?;
         let dead_letters = &self.taking.dead_letters;
         let messages: Result<_, _> =

@@ -86,8 +86,8 @@ impl DeadLetterFilter {
 
     /// Stops after this many matches.
     #[must_use]
-    pub const fn limit(mut self, letters: usize) -> Self {
-        self.limit = Some(letters);
+    pub const fn limit(mut self, count: usize) -> Self {
+        self.limit = Some(count);
         self
     }
 
@@ -111,20 +111,20 @@ impl DeadLetterFilter {
         }
     }
 
-    pub(super) fn matches(&self, letter: &DeadLetter, now: OffsetDateTime) -> bool {
-        let age = letter.last_failed_at.map(|at| now - at);
+    pub(super) fn matches(&self, dead_letter: &DeadLetter, now: OffsetDateTime) -> bool {
+        let age = dead_letter.last_failed_at.map(|at| now - at);
         let is = |wanted: &Option<String>, found: Option<&str>| {
             wanted.as_deref().is_none_or(|wanted| found == Some(wanted))
         };
         let has_error = |text: &str| {
-            let Some(error) = &letter.error else { return false };
+            let Some(error) = &dead_letter.error else { return false };
             contains(error, text) || contains(&cause(error), text)
         };
-        self.class.is_none_or(|class| letter.class == Some(class))
-            && is(&self.event_type, letter.event_type.as_deref())
-            && is(&self.message_id, letter.message_id.as_ref().map(|id| id.as_str()))
-            && is(&self.position, letter.position.as_deref())
-            && self.key.as_ref().is_none_or(|key| letter.ordering_key.as_ref() == Some(key))
+        self.class.is_none_or(|class| dead_letter.class == Some(class))
+            && is(&self.event_type, dead_letter.event_type.as_deref())
+            && is(&self.message_id, dead_letter.message_id.as_ref().map(|id| id.as_str()))
+            && is(&self.position, dead_letter.position.as_deref())
+            && self.key.as_ref().is_none_or(|key| dead_letter.ordering_key.as_ref() == Some(key))
             && self.error.as_deref().is_none_or(has_error)
             && self.older_than.is_none_or(|min| age.is_some_and(|age| age > min))
             && self.newer_than.is_none_or(|max| age.is_some_and(|age| age <= max))

@@ -21,19 +21,19 @@ impl Inbox {
     /// Returns a result for each dead letter.
     pub(super) async fn objections(
         &self,
-        letters: &[&DeadLetter],
+        dead_letters: &[&DeadLetter],
         retention: Duration,
     ) -> Result<Vec<Option<Objection>>, StoreError> {
-        let Some(ids) = ids(letters) else { return Ok(vec![None; letters.len()]) };
+        let Some(ids) = ids(dead_letters) else { return Ok(vec![None; dead_letters.len()]) };
         let found = retry_conflicts(|| async {
             let mut session = self.store.open().await?;
             session.has_records(&self.consumer, &ids).await.inspect_err(|_| session.discard())
         });
         let found = found.await?;
         let pruned = self.store.pruned_through(&self.consumer).await?;
-        let objections = letters.iter().map(|letter| {
-            let index = ids.binary_search(&letter.message_id.as_ref()?).ok()?;
-            objection::of_inbox(letter, found[index], retention, pruned)
+        let objections = dead_letters.iter().map(|dead_letter| {
+            let index = ids.binary_search(&dead_letter.message_id.as_ref()?).ok()?;
+            objection::of_inbox(dead_letter, found[index], retention, pruned)
         });
         Ok(objections.collect())
     }
@@ -54,7 +54,7 @@ impl Inbox {
 }
 
 /// The ids, if there are any, sorted and distinct as the store requires.
-fn ids<'a>(letters: &[&'a DeadLetter]) -> Option<Vec<&'a MessageId>> {
-    let ids = BTreeSet::from_iter(letters.iter().filter_map(|letter| letter.message_id.as_ref()));
-    (!ids.is_empty()).then(|| Vec::from_iter(ids))
+fn ids<'a>(dead_letters: &[&'a DeadLetter]) -> Option<Vec<&'a MessageId>> {
+    let ids: BTreeSet<_> = dead_letters.iter().filter_map(|it| it.message_id.as_ref()).collect();
+    (!ids.is_empty()).then(|| ids.into_iter().collect())
 }

@@ -49,15 +49,15 @@ impl Objection {
 
 /// What the inbox objects to. Read `pruned_through` after `has_record`, so that a prune in between is seen.
 pub(crate) fn of_inbox(
-    letter: &DeadLetter,
+    dead_letter: &DeadLetter,
     has_record: bool,
     retention: Duration,
     pruned_through: Option<OffsetDateTime>,
 ) -> Option<Objection> {
     // A message without an id has no inbox record.
-    letter.message_id.as_ref()?;
+    dead_letter.message_id.as_ref()?;
     // It had no record when it failed, so any record is newer than that.
-    let since = letter.first_failed_at.or(letter.last_failed_at).or(letter.occurred_at);
+    let since = dead_letter.first_failed_at.or(dead_letter.last_failed_at).or(dead_letter.occurred_at);
     let is_old = |since| environment::now_utc() - since > retention || Some(since) <= pruned_through;
     if has_record {
         Some(Objection::Applied)

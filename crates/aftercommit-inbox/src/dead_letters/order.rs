@@ -14,10 +14,10 @@ pub(super) fn failed_at(message: &Message) -> Option<OffsetDateTime> {
 }
 
 /// Puts republished dead letters back in front, and then sorts those of each key by the time of their failure.
-pub(super) fn restore<T>(mut letters: Vec<T>, message: impl Fn(&T) -> &Message) -> Vec<T> {
-    letters.sort_by_cached_key(|letter| order::recorded(&message(letter).headers).unwrap_or(i64::MAX));
+pub(super) fn restore<T>(mut dead_letters: Vec<T>, message: impl Fn(&T) -> &Message) -> Vec<T> {
+    dead_letters.sort_by_cached_key(|it| order::recorded(&message(it).headers).unwrap_or(i64::MAX));
     let mut keys = HashMap::<_, Vec<(Option<OffsetDateTime>, usize)>>::new();
-    for (index, message) in letters.iter().map(&message).enumerate() {
+    for (index, message) in dead_letters.iter().map(&message).enumerate() {
         let Some(key) = ordering_key::of(message) else { continue };
         let of_key = keys.entry(key).or_default();
         // One without a time stays behind its predecessor.
@@ -31,8 +31,8 @@ pub(super) fn restore<T>(mut letters: Vec<T>, message: impl Fn(&T) -> &Message) 
             indexes[place] = index;
         }
     }
-    let mut letters: Vec<_> = letters.into_iter().map(Some).collect();
-    indexes.into_iter().filter_map(|index| letters[index].take()).collect()
+    let mut dead_letters: Vec<_> = dead_letters.into_iter().map(Some).collect();
+    indexes.into_iter().filter_map(|index| dead_letters[index].take()).collect()
 }
 
 #[cfg(test)]

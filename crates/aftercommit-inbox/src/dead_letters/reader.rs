@@ -151,10 +151,10 @@ impl Reader {
 
     /// Returns the diagnostics if the filter matches, and counts the match against the limit.
     pub(super) fn select(&mut self, delivery: &Delivery) -> Option<DeadLetter> {
-        let letter = DeadLetter::of(&delivery.message);
-        let is_match = self.filter.matches(&letter, environment::now_utc());
+        let dead_letter = DeadLetter::of(&delivery.message);
+        let is_match = self.filter.matches(&dead_letter, environment::now_utc());
         self.found += usize::from(is_match);
-        is_match.then_some(letter)
+        is_match.then_some(dead_letter)
     }
 
     /// Records that a delivery was settled.

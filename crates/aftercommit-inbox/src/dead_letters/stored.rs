@@ -84,11 +84,11 @@ impl StoredFailures {
         let has_more = found.len() > limit;
         found.truncate(limit);
         let next = has_more.then(|| found.last().copied().or(after).unwrap_or_else(|| Cursor::start(query)));
-        let mut letters = Vec::new();
+        let mut entries = Vec::new();
         for batch in found.chunks(MAX_BATCH) {
-            letters.extend(self.store.entries(&Vec::from_iter(batch.iter().map(|at| at.row))).await?);
+            entries.extend(self.store.entries(&Vec::from_iter(batch.iter().map(|at| at.row))).await?);
         }
-        Ok(Page { letters, next })
+        Ok(Page { letters: entries, next })
     }
 
     /// Returns the first match, with its message and history.

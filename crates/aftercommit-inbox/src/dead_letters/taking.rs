@@ -55,7 +55,7 @@ impl Taking {
     /// Cancel safe.
     pub async fn next(&mut self) -> Result<Option<Taken<'_>>, DeadLetterError> {
         let next = self.next_batch(1).await?.pop();
-        Ok(next.map(|Seen { letter, message }| Taken { taking: self, letter, message }))
+        Ok(next.map(|seen| Taken { taking: self, letter: seen.letter, message: seen.message }))
     }
 
     /// Passes all remaining matches to `store` in batches, in order, and returns their number. A batch is removed from the
@@ -102,9 +102,9 @@ impl Taking {
             };
             let Some(entry) = next else { break };
             match self.reader.select(&entry.delivery) {
-                Some(letter) => {
+                Some(dead_letter) => {
                     bytes += entry.delivery.message.size();
-                    batch.push(Seen { letter, message: Arc::clone(&entry.delivery.message) });
+                    batch.push(Seen { letter: dead_letter, message: Arc::clone(&entry.delivery.message) });
                     self.current.push(entry);
                 }
                 None => self.skip(entry),
@@ -283,9 +283,9 @@ impl Taken<'_> {
     }
 
     async fn send(self) -> Result<Replayed, DeadLetterError> {
-        let Self { taking, letter, message } = self;
-        taking.prepare(&[&letter], &[]).await?;
-        taking.replayed.insert(fingerprint(&letter, &message));
+        let Self { taking, letter: dead_letter, message } = self;
+        taking.prepare(&[&dead_letter], &[]).await?;
+        taking.replayed.insert(fingerprint(&dead_letter, &message));
         let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
         let receipt = sent.map_err(DeadLetterError::NotSent)?;
         taking.remove_all(EvidenceKind::Published(receipt.clone())).await?;
@@ -315,13 +315,13 @@ impl DeadLetters {
     }
 
     /// Builds the message to replay, without the dead-letter headers.
-    pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, DeadLetterError> {
-        let mut message = letter.clone();
+    pub(super) fn replay_message(&self, dead_letter: &Message) -> Result<Outgoing, DeadLetterError> {
+        let mut message = dead_letter.clone();
         remove_diagnostics(&mut message.headers);
-        if let Some(key) = ordering_key::recorded(&letter.headers) {
+        if let Some(key) = ordering_key::recorded(&dead_letter.headers) {
             ordering_key::record(&mut message.headers, &key);
         }
-        if let Some(first) = aftercommit_core::driver::origin::recorded(&letter.headers) {
+        if let Some(first) = aftercommit_core::driver::origin::recorded(&dead_letter.headers) {
             aftercommit_core::driver::origin::carry(&first, &mut message.headers);
         }
         let outgoing = self.broker.again(&self.subscription, message, Duration::ZERO);
@@ -334,9 +334,9 @@ impl DeadLetters {
 }
 
 /// Identifies a message within one scan. After a hash collision, the second message only waits for a later scan.
-pub(super) fn fingerprint(letter: &DeadLetter, message: &Message) -> u64 {
+pub(super) fn fingerprint(dead_letter: &DeadLetter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
-    match &letter.message_id {
+    match &dead_letter.message_id {
         Some(id) => id.hash(&mut hasher),
         None => (&message.body, &message.key).hash(&mut hasher),
     }

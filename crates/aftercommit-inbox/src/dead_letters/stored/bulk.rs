@@ -49,8 +49,8 @@ impl StoredFailures {
         let mut run =
             Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
         let mut kept = BTreeMap::new();
-        let collect = |letter: &DeadLetter, outcome: Outcome, _: &Summary| {
-            let row = letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());
+        let collect = |dead_letter: &DeadLetter, outcome: Outcome, _: &Summary| {
+            let row = dead_letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());
             if let (Some(row), Outcome::Kept(objection)) = (row, outcome) {
                 kept.insert(row, objection);
             }
@@ -117,17 +117,18 @@ impl Run<'_> {
         let mut replay = Vec::new();
         let mut discard = Vec::new();
         let mut discarded = Vec::new();
-        for (entry @ FailureEntry { row, letter, source, .. }, objection) in
+        for (entry @ FailureEntry { row, letter: dead_letter, source, .. }, objection) in
             batch.iter().zip(self.objections(batch).await?)
         {
-            let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
+            let with_scope = |key| (dead_letter.consumer.clone(), source.clone(), key);
+            let key = dead_letter.ordering_key.clone().map(with_scope);
             let objection = objection.or_else(|| self.bulk.kept.get(row).copied());
             let outcome = self.bulk.decide(objection, key, &mut self.blocked);
             match outcome {
                 Outcome::Replayed => replay.push(*row),
                 Outcome::Discarded => {
                     discard.push(*row);
-                    discarded.push(Discarded::letter(letter));
+                    discarded.push(Discarded::dead_letter(dead_letter));
                 }
                 _ => {}
             }
@@ -164,15 +165,15 @@ impl Run<'_> {
                 *through = store.pruned_through(&consumer).await?;
             }
         }
-        let objections = batch.iter().map(|FailureEntry { row, letter, .. }| {
+        let objections = batch.iter().map(|FailureEntry { row, letter: dead_letter, .. }| {
             if partly_applied.contains(row) {
                 return Some(Objection::PartlyApplied);
             }
             objection::of_inbox(
-                letter,
+                dead_letter,
                 handled.contains(row),
                 *retention,
-                pruned[&letter.consumer.as_deref()],
+                pruned[&dead_letter.consumer.as_deref()],
             )
         });
         Ok(objections.collect())

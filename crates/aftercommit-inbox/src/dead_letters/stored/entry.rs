@@ -52,8 +52,15 @@ pub struct FailureEntry {
 impl FailureEntry {
     /// Creates the entry of a dead letter.
     #[must_use]
-    pub fn new(letter: DeadLetter, source: impl Into<String>) -> Self {
-        Self { row: 0, letter, source: source.into(), state: State::Dead, stored_at: None, due_at: None }
+    pub fn new(dead_letter: DeadLetter, source: impl Into<String>) -> Self {
+        Self {
+            row: 0,
+            letter: dead_letter,
+            source: source.into(),
+            state: State::Dead,
+            stored_at: None,
+            due_at: None,
+        }
     }
 }
 
@@ -123,13 +130,13 @@ impl HistoryItem {
 
     /// Describes the failure that a dead letter records, if any.
     #[must_use]
-    pub fn last_failure(letter: &DeadLetter) -> Option<Self> {
-        let class = Some(letter.class?.to_string());
+    pub fn last_failure(dead_letter: &DeadLetter) -> Option<Self> {
+        let class = Some(dead_letter.class?.to_string());
         Some(Self {
-            at: rfc3339(letter.last_failed_at),
-            attempt: letter.attempts,
+            at: rfc3339(dead_letter.last_failed_at),
+            attempt: dead_letter.attempts,
             class,
-            error: letter.error.clone(),
+            error: dead_letter.error.clone(),
             ..Self::default()
         })
     }

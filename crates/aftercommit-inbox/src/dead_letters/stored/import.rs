@@ -43,16 +43,16 @@ impl StoredFailures {
     /// Cancel safe. A dead letter that was stored and not acknowledged gets no second row, unless it has no id, failure time or position.
     pub async fn import(
         &self,
-        letters: &DeadLetters,
+        dead_letters: &DeadLetters,
         filter: &DeadLetterFilter,
         stop: &CancellationToken,
         progress: impl Fn(&Imported),
     ) -> Result<Imported, DeadLetterError> {
         self.store.check_import().await?;
-        let Some(mut taking) = stop.run_until_cancelled(letters.take(filter)).await.transpose()? else {
+        let Some(mut taking) = stop.run_until_cancelled(dead_letters.take(filter)).await.transpose()? else {
             return Ok(Imported::default());
         };
-        let scope = &Scope::of(&letters.subscription);
+        let scope = &Scope::of(&dead_letters.subscription);
         let progress = &progress;
         let imported = &AtomicU64::new(0);
         let duplicates = &AtomicU64::new(0);
@@ -78,42 +78,42 @@ impl StoredFailures {
 }
 
 /// Restores the message as a replay through the broker would deliver it.
-fn record(scope: &Scope, Seen { letter, message: dead_letter }: &Seen) -> Record {
-    let mut message = Message::clone(dead_letter);
+fn record(scope: &Scope, Seen { letter: dead_letter, message: original }: &Seen) -> Record {
+    let mut message = Message::clone(original);
     remove_diagnostics(&mut message.headers);
     // The only diagnostic that has no column.
-    if let Some(commands) = &letter.commands {
+    if let Some(commands) = &dead_letter.commands {
         message.headers.set(header::COMMANDS, commands.as_str());
     }
-    if let Some(first) = origin::recorded(&dead_letter.headers) {
+    if let Some(first) = origin::recorded(&original.headers) {
         // Its delivery then also restores the origin from which a position id is derived.
         origin::carry(&first, &mut message.headers);
         message.origin = first;
     }
     // Different messages can share a generated id.
-    let own_id = letter.message_id.clone().filter(|id| !id.as_str().starts_with(generated_id::PREFIX));
-    let identity = own_id.or_else(|| failure_id(letter, &message));
+    let own_id = dead_letter.message_id.clone().filter(|id| !id.as_str().starts_with(generated_id::PREFIX));
+    let identity = own_id.or_else(|| failure_id(dead_letter, &message));
     Record {
-        message_id: letter.message_id.clone(),
-        event_type: letter.event_type.clone(),
+        message_id: dead_letter.message_id.clone(),
+        event_type: dead_letter.event_type.clone(),
         ..Record::new(scope, Arc::new(message), identity)
     }
-    .ordered_by(scope, ordering_key::recorded(&dead_letter.headers))
+    .ordered_by(scope, ordering_key::recorded(&original.headers))
 }
 
 /// Identifies a dead letter without an id by where and when it failed. Returns `None` if neither is known, because equal messages
 /// must not share a row.
-fn failure_id(letter: &DeadLetter, message: &Message) -> Option<MessageId> {
-    let failed_at = letter.last_failed_at.or(letter.first_failed_at);
+fn failure_id(dead_letter: &DeadLetter, message: &Message) -> Option<MessageId> {
+    let failed_at = dead_letter.last_failed_at.or(dead_letter.first_failed_at);
     let origin = &message.origin;
     if failed_at.is_none() && origin.position.is_none() {
         return None;
     }
     let at =
         failed_at.or(message.published_at).map(OffsetDateTime::unix_timestamp_nanos).map(|at| at.to_string());
-    let id = letter.message_id.as_ref().map(MessageId::as_str);
+    let id = dead_letter.message_id.as_ref().map(MessageId::as_str);
     let hash = Sha256::digest(
-        serde_json::json!([id, at, letter.attempts, origin.destination, origin.position]).to_string(),
+        serde_json::json!([id, at, dead_letter.attempts, origin.destination, origin.position]).to_string(),
     );
     MessageId::new(Uuid::from_bytes(std::array::from_fn(|index| hash[index])).to_string()).ok()
 }

@@ -71,19 +71,19 @@ pub struct StatsBuilder(BTreeMap<(String, Option<String>, Option<String>), Cause
 
 impl StatsBuilder {
     /// Counts a dead letter of this consumer.
-    pub fn add(&mut self, consumer: &str, letter: &DeadLetter) {
+    pub fn add(&mut self, consumer: &str, dead_letter: &DeadLetter) {
         let key = (
             consumer.to_owned(),
-            letter.class.map(|class| class.to_string()),
-            letter.error.as_deref().map(cause),
+            dead_letter.class.map(|class| class.to_string()),
+            dead_letter.error.as_deref().map(cause),
         );
         let group = self.0.entry(key).or_insert_with_key(|key| {
             let (consumer, failure_class, cause) = key.clone();
-            Cause { consumer, failure_class, cause, example: letter.error.clone(), ..Cause::default() }
+            Cause { consumer, failure_class, cause, example: dead_letter.error.clone(), ..Cause::default() }
         });
         group.count += 1;
-        group.oldest = group.oldest.into_iter().chain(letter.last_failed_at).min();
-        group.newest = group.newest.max(letter.last_failed_at);
+        group.oldest = group.oldest.into_iter().chain(dead_letter.last_failed_at).min();
+        group.newest = group.newest.max(dead_letter.last_failed_at);
     }
 
     /// Returns the totals, with at most `limit` causes.

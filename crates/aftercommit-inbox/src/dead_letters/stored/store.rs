@@ -75,7 +75,7 @@ pub trait FailureAdmin: Send + Sync {
     ) -> Result<Vec<i64>, StoreError>;
 
     /// Stores dead letters durably, behind earlier imports and ahead of all other rows. Returns how many had no row yet.
-    async fn import(&self, scope: &Scope, letters: &[(Record, DeadLetter)]) -> Result<u64, StoreError>;
+    async fn import(&self, scope: &Scope, dead_letters: &[(Record, DeadLetter)]) -> Result<u64, StoreError>;
 
     /// As [`InboxStore::check`](crate::InboxStore::check). An import acknowledges messages, so its commits must be as durable as a consumer's.
     async fn check_import(&self) -> Result<(), StoreError>;
