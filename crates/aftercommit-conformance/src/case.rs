@@ -40,7 +40,21 @@ impl<T: 'static, A: Debug + PartialEq + Sync> Case<T, A> {
 }
 
 /// Lists a topic's tests: `name` or `name [Ability, …]`. The suite's `Case` and `Ability` must be in scope.
+///
+/// After `"topic" with Context`, each test receives the result of `Context::open` instead of the sandbox.
 macro_rules! cases {
+    (
+        $(<$store:ident: $bound:ident>)? $topic:literal with $context:ident:
+        $($name:ident $([$($need:ident),+])?),+ $(,)?
+    ) => {
+        pub(super) fn cases$(<$store: $bound>)?() -> Vec<Case$(<$store>)?> {
+            vec![$(Case {
+                name: concat!($topic, "::", stringify!($name)),
+                needs: &[$($(Ability::$need),+)?],
+                run: |sandbox| Box::pin(async move { $name($context::open(sandbox).await?).await }),
+            }),+]
+        }
+    };
     ($(<$store:ident: $bound:ident>)? $topic:literal: $($name:ident $([$($need:ident),+])?),+ $(,)?) => {
         pub(super) fn cases$(<$store: $bound>)?() -> Vec<Case$(<$store>)?> {
             vec![$(Case {

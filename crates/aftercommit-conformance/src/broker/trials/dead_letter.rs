@@ -1,7 +1,5 @@
 //! Publishing and reading dead letters.
 
-use std::sync::Arc;
-
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{Backlog, FailureClass, Message, Outgoing, Redelivery};
@@ -9,11 +7,10 @@ use aftercommit_core::{Backlog, FailureClass, Message, Outgoing, Redelivery};
 use super::message::{every_type, expect_equal};
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure};
 use crate::broker::fixture::Ability;
-use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 use crate::trial::skip;
 
-cases! { "dead_letter":
+cases! { "dead_letter" with TestContext:
     dead_letter_is_read_back_unchanged [FailuresAtBroker],
     releasing_a_dead_letter_keeps_it [FailuresAtBroker],
     acknowledging_a_dead_letter_removes_it [FailuresAtBroker],
@@ -32,8 +29,7 @@ async fn publish_dead_letter(ctx: &TestContext, message: &Message) -> TestResult
     Ok(())
 }
 
-async fn dead_letter_is_read_back_unchanged(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn dead_letter_is_read_back_unchanged(ctx: TestContext) -> TestResult {
     let mut message = Message::new(&b"\x00\xff{broken"[..]).with_id("evt-1").with_type("order.created");
     message.headers = every_type();
     let sent = dead_letter(&ctx, &message).message;
@@ -55,8 +51,7 @@ async fn dead_letter_is_read_back_unchanged(sandbox: Arc<dyn BrokerSandbox>) -> 
     Ok(())
 }
 
-async fn releasing_a_dead_letter_keeps_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn releasing_a_dead_letter_keeps_it(ctx: TestContext) -> TestResult {
     publish_dead_letter(&ctx, &Message::new("look")).await?;
     for _ in 0..3 {
         let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -69,8 +64,7 @@ async fn releasing_a_dead_letter_keeps_it(sandbox: Arc<dyn BrokerSandbox>) -> Te
     Ok(())
 }
 
-async fn acknowledging_a_dead_letter_removes_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn acknowledging_a_dead_letter_removes_it(ctx: TestContext) -> TestResult {
     publish_dead_letter(&ctx, &Message::new("first")).await?;
     publish_dead_letter(&ctx, &Message::new("second")).await?;
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -89,8 +83,7 @@ async fn acknowledging_a_dead_letter_removes_it(sandbox: Arc<dyn BrokerSandbox>)
 }
 
 /// A source may always return `Unknown`. Any other result must be exact, including the client's buffer.
-async fn backlog_is_drained_only_after_the_last_dead_letter(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn backlog_is_drained_only_after_the_last_dead_letter(ctx: TestContext) -> TestResult {
     publish_dead_letter(&ctx, &Message::new("first")).await?;
     publish_dead_letter(&ctx, &Message::new("second")).await?;
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -110,8 +103,7 @@ async fn backlog_is_drained_only_after_the_last_dead_letter(sandbox: Arc<dyn Bro
     Ok(())
 }
 
-async fn consumers_have_separate_dead_letters(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn consumers_have_separate_dead_letters(ctx: TestContext) -> TestResult {
     let other = ctx.sandbox.subscription("second", "topic")?.with_prefetch(20)?;
     ctx.broker.declare(&other).await?;
     publish_dead_letter(&ctx, &Message::new("of the first")).await?;

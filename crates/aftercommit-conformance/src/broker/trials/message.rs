@@ -9,10 +9,9 @@ use time::OffsetDateTime;
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, ensure};
 use crate::broker::fixture::Ability;
-use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
-cases! { "message":
+cases! { "message" with TestContext:
     bodies_are_byte_exact,
     absent_body_stays_absent [AbsentBody],
     headers_keep_their_types,
@@ -91,8 +90,7 @@ fn sorted_by_name(headers: &Headers) -> Vec<(String, HeaderValue)> {
     all
 }
 
-async fn bodies_are_byte_exact(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn bodies_are_byte_exact(ctx: TestContext) -> TestResult {
     let every_byte: Vec<u8> = (0..=255).collect();
     let large: Vec<u8> = (0..1_000_003_u32).map(|at| at.to_le_bytes()[at as usize % 3]).collect();
     for body in [Vec::new(), every_byte, vec![0xff, 0xfe, 0], "größer → ∞".into(), large] {
@@ -101,15 +99,13 @@ async fn bodies_are_byte_exact(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
     Ok(())
 }
 
-async fn absent_body_stays_absent(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn absent_body_stays_absent(ctx: TestContext) -> TestResult {
     let mut message = Message::new("").with_id("tombstone");
     message.body = None;
     expect_round_trip(&ctx, message).await
 }
 
-async fn headers_keep_their_types(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn headers_keep_their_types(ctx: TestContext) -> TestResult {
     let mut message = Message::new("with headers");
     message.headers = every_type();
     let nested = HeaderValue::Table(message.headers.clone());
@@ -149,8 +145,7 @@ pub(super) fn every_type() -> Headers {
     .collect()
 }
 
-async fn repeated_headers_keep_their_order(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn repeated_headers_keep_their_order(ctx: TestContext) -> TestResult {
     let mut message = Message::new("repeated");
     for value in ["1", "2", "1"] {
         message.headers.append("again", value);
@@ -158,8 +153,7 @@ async fn repeated_headers_keep_their_order(sandbox: Arc<dyn BrokerSandbox>) -> T
     expect_round_trip(&ctx, message).await
 }
 
-async fn envelope_survives_a_round_trip(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn envelope_survives_a_round_trip(ctx: TestContext) -> TestResult {
     let mut message =
         Message::new("all fields").with_id(" Evt-4qD329Bz é ").with_type("order.created").with_key("k");
     message.schema_version = Some("3".into());
@@ -170,29 +164,25 @@ async fn envelope_survives_a_round_trip(sandbox: Arc<dyn BrokerSandbox>) -> Test
     expect_round_trip(&ctx, message).await
 }
 
-async fn keys_are_byte_exact(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn keys_are_byte_exact(ctx: TestContext) -> TestResult {
     for key in [&b"order-1"[..], "schlüssel".as_bytes(), b"\x00\xff\xfe"] {
         expect_round_trip(&ctx, Message::new("keyed").with_key(Bytes::from_static(key))).await?;
     }
     Ok(())
 }
 
-async fn bare_message_gains_no_fields(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn bare_message_gains_no_fields(ctx: TestContext) -> TestResult {
     expect_round_trip(&ctx, Message::new("bare")).await
 }
 
-async fn native_properties_survive_a_round_trip(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn native_properties_survive_a_round_trip(ctx: TestContext) -> TestResult {
     let mut message = Message::new("native");
     message.native = ctx.sandbox.native();
     ensure!(!message.native.is_empty(), "BrokerSandbox::native is empty: declare the ability absent");
     expect_round_trip(&ctx, message).await
 }
 
-async fn commands_are_not_sent(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn commands_are_not_sent(ctx: TestContext) -> TestResult {
     let mut message = Message::new("commanding");
     message.commands.append("x-death", "orders");
     message.commands.append("expiration", "1");
@@ -204,8 +194,7 @@ async fn commands_are_not_sent(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
     Ok(())
 }
 
-async fn origin_matches_the_publish_destination(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn origin_matches_the_publish_destination(ctx: TestContext) -> TestResult {
     let origin = round_trip(&ctx, Message::new("from where")).await?.origin.clone();
     ensure!(origin.destination == ctx.to.name, "published to {}, but the origin is {origin:?}", ctx.to);
     let key = origin.routing_key.unwrap_or_default();

@@ -1,16 +1,13 @@
 //! Each publish returns its own, accurate result.
 
-use std::sync::Arc;
-
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, Receipt};
 use futures_util::future::{join, join_all};
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure, numbers, pause};
 use crate::broker::fixture::Ability;
-use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
-cases! { "publish":
+cases! { "publish" with TestContext:
     confirmed_message_is_stored,
     each_publish_stores_one_copy,
     unroutable_message_returns_unroutable [Unroutable],
@@ -36,8 +33,7 @@ async fn publish(
     ctx.within("a publish result", sent).await
 }
 
-async fn confirmed_message_is_stored(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn confirmed_message_is_stored(ctx: TestContext) -> TestResult {
     for sent in 1..=5 {
         let receipt = ctx.send(Message::new("kept")).await?;
         ensure!(
@@ -52,14 +48,12 @@ async fn confirmed_message_is_stored(sandbox: Arc<dyn BrokerSandbox>) -> TestRes
     Ok(())
 }
 
-async fn each_publish_stores_one_copy(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn each_publish_stores_one_copy(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..50).await?;
     ctx.until_total(50).await
 }
 
-async fn unroutable_message_returns_unroutable(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn unroutable_message_returns_unroutable(ctx: TestContext) -> TestResult {
     let unroutable = ctx.sandbox.unroutable().await?;
     let result = publish(&ctx, &unroutable, "lost").await?;
     ensure!(
@@ -80,19 +74,16 @@ async fn expect_retryable_refusal(ctx: &TestContext, to: &Destination) -> TestRe
     ctx.until_total(1).await
 }
 
-async fn missing_destination_returns_a_retryable_refusal(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn missing_destination_returns_a_retryable_refusal(ctx: TestContext) -> TestResult {
     expect_retryable_refusal(&ctx, &ctx.sandbox.missing()).await
 }
 
-async fn full_destination_returns_a_retryable_refusal(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn full_destination_returns_a_retryable_refusal(ctx: TestContext) -> TestResult {
     let full = ctx.sandbox.full().await?;
     expect_retryable_refusal(&ctx, &full).await
 }
 
-async fn oversized_message_returns_too_large(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn oversized_message_returns_too_large(ctx: TestContext) -> TestResult {
     let result = publish(&ctx, &ctx.to, vec![0; ctx.sandbox.too_large()]).await?;
     ensure!(matches!(result, Err(PublishError::TooLarge { .. })), "expected TooLarge, got {result:?}");
     ctx.send(Message::new("next")).await?;
@@ -100,8 +91,7 @@ async fn oversized_message_returns_too_large(sandbox: Arc<dyn BrokerSandbox>) ->
 }
 
 /// Publishes 100 identical messages without ids concurrently, so results cannot be matched by content.
-async fn concurrent_publishes_each_get_their_own_result(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn concurrent_publishes_each_get_their_own_result(ctx: TestContext) -> TestResult {
     let unroutable = ctx.sandbox.unroutable().await?;
     let destinations: Vec<_> =
         (0..100).map(|number| if number % 3 == 1 { &unroutable } else { &ctx.to }).collect();
@@ -120,8 +110,7 @@ async fn concurrent_publishes_each_get_their_own_result(sandbox: Arc<dyn BrokerS
 
 /// If one bad message closes the channel, the others may end as unknown but never as refused. Every confirmed message
 /// is stored.
-async fn refusal_does_not_spread_to_concurrent_publishes(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn refusal_does_not_spread_to_concurrent_publishes(ctx: TestContext) -> TestResult {
     let missing = ctx.sandbox.missing();
     let to = |number: u32| if number == 7 { &missing } else { &ctx.to };
     let results = join_all((0..20).map(|number| publish(&ctx, to(number), number.to_string()))).await;
@@ -150,8 +139,7 @@ async fn refusal_does_not_spread_to_concurrent_publishes(sandbox: Arc<dyn Broker
     Ok(())
 }
 
-async fn stalled_publish_returns_unknown_at_its_deadline(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn stalled_publish_returns_unknown_at_its_deadline(ctx: TestContext) -> TestResult {
     ctx.sandbox.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
     let passing = async {
@@ -165,8 +153,7 @@ async fn stalled_publish_returns_unknown_at_its_deadline(sandbox: Arc<dyn Broker
     expect_recovery(&ctx, 1).await
 }
 
-async fn lost_confirmation_returns_unknown_without_resending(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn lost_confirmation_returns_unknown_without_resending(ctx: TestContext) -> TestResult {
     ctx.sandbox.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
     let cutting = async {
@@ -204,15 +191,13 @@ async fn expect_recovery(ctx: &TestContext, unanswered: u64) -> TestResult {
     Ok(())
 }
 
-async fn publisher_recovers_after_a_connection_cut(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn publisher_recovers_after_a_connection_cut(ctx: TestContext) -> TestResult {
     ctx.send(Message::new("before")).await?;
     ctx.sandbox.cut().await?;
     expect_recovery(&ctx, 1).await
 }
 
-async fn confirmed_messages_survive_a_broker_restart(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn confirmed_messages_survive_a_broker_restart(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..20).await?;
     ctx.sandbox.restart().await?;
     let mut source = ctx.within("a source after the restart", reopen_source(&ctx)).await?;

@@ -1,7 +1,6 @@
 //! Settling affects exactly one delivery and reports its result accurately.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::broker::check_failure_storage;
@@ -11,11 +10,10 @@ use aftercommit_core::{
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::fixture::Ability;
-use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 use crate::trial::skip;
 
-cases! { "settle":
+cases! { "settle" with TestContext:
     acknowledging_affects_only_that_delivery,
     releasing_affects_only_that_delivery,
     dropping_a_delivery_does_not_settle_it,
@@ -44,8 +42,7 @@ fn pick(unsettled: &mut Vec<Delivery>, expected_body: &str) -> Result<Delivery, 
     Ok(unsettled.swap_remove(at.ok_or_else(|| format!("message {expected_body} was not delivered"))?))
 }
 
-async fn acknowledging_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn acknowledging_affects_only_that_delivery(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
     let mut unsettled = ctx.take(&mut source, 6).await?;
@@ -57,8 +54,7 @@ async fn acknowledging_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox
     ctx.expect_redelivery(&["0", "2", "3"], &acked).await
 }
 
-async fn releasing_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn releasing_affects_only_that_delivery(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
     let mut unsettled = ctx.take(&mut source, 6).await?;
@@ -73,8 +69,7 @@ async fn releasing_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox>) -
     ctx.close_with(source, 0).await
 }
 
-async fn dropping_a_delivery_does_not_settle_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn dropping_a_delivery_does_not_settle_it(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..3).await?;
     let mut source = ctx.source().await?;
     drop(ctx.take(&mut source, 3).await?);
@@ -85,8 +80,7 @@ async fn dropping_a_delivery_does_not_settle_it(sandbox: Arc<dyn BrokerSandbox>)
     Ok(())
 }
 
-async fn released_message_is_redelivered_immediately(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn released_message_is_redelivered_immediately(ctx: TestContext) -> TestResult {
     ctx.send(Message::new("once more").with_id("id")).await?;
     let mut source = ctx.source().await?;
     for _ in 0..3 {
@@ -101,8 +95,7 @@ async fn released_message_is_redelivered_immediately(sandbox: Arc<dyn BrokerSand
 }
 
 /// If a release counted against the broker's delivery limit, the broker would drop or dead-letter the message.
-async fn releases_do_not_count_towards_a_delivery_limit(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn releases_do_not_count_towards_a_delivery_limit(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     for _ in 0..50 {
@@ -119,8 +112,7 @@ async fn releases_do_not_count_towards_a_delivery_limit(sandbox: Arc<dyn BrokerS
     ctx.expect_no_delivery(&mut dead_letters).await
 }
 
-async fn delayed_release_is_redelivered_when_due(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn delayed_release_is_redelivered_when_due(ctx: TestContext) -> TestResult {
     let delay = ctx.sandbox.delay();
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
@@ -169,8 +161,7 @@ pub(super) async fn receive_when_due(
     Err(format!("no redelivery after a delay of {delay:?}").into())
 }
 
-async fn delay_above_the_maximum_is_refused(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn delay_above_the_maximum_is_refused(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     let Some(too_long) = source.capabilities().delay.longest().checked_add(Duration::from_secs(1)) else {
@@ -184,8 +175,7 @@ async fn delay_above_the_maximum_is_refused(sandbox: Arc<dyn BrokerSandbox>) -> 
     ctx.close_with(source, 1).await
 }
 
-async fn redelivered_flag_matches_the_reported_hint(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn redelivered_flag_matches_the_reported_hint(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let hint = source.capabilities().hint;
@@ -219,10 +209,7 @@ async fn redelivered_flag_matches_the_reported_hint(sandbox: Arc<dyn BrokerSandb
 }
 
 /// A settlement that the broker has recorded survives a connection loss.
-async fn acknowledged_messages_are_not_redelivered_after_a_cut(
-    sandbox: Arc<dyn BrokerSandbox>,
-) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn acknowledged_messages_are_not_redelivered_after_a_cut(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..10).await?;
     let mut source = ctx.source().await?;
     let strongest = source.capabilities().settled;
@@ -252,8 +239,7 @@ async fn acknowledged_messages_are_not_redelivered_after_a_cut(
 }
 
 /// Old delivery tags now refer to other messages or to none, so the client must not send them.
-async fn acker_is_lost_after_connection_loss(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn acker_is_lost_after_connection_loss(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..4).await?;
     let mut source = ctx.source().await?;
     let stale = ctx.take(&mut source, 4).await?;
@@ -277,8 +263,7 @@ async fn acker_is_lost_after_connection_loss(sandbox: Arc<dyn BrokerSandbox>) ->
     ctx.close_with(source, 0).await
 }
 
-async fn acker_is_lost_after_close(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn acker_is_lost_after_close(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let stale = ctx.take(&mut source, 2).await?;

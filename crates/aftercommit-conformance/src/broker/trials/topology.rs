@@ -1,6 +1,5 @@
 //! Topology is declared and checked explicitly, never created as a side effect.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::{Diagnostics, Progress};
@@ -8,12 +7,12 @@ use aftercommit_core::{BoxError, BrokerError, FailureClass, Finding, Message, Re
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure};
 use crate::broker::fixture::Ability;
-use crate::broker::sandbox::{BrokerSandbox, Part};
+use crate::broker::sandbox::Part;
 use crate::case::cases;
 use crate::poll::Pacer;
 use crate::trial::skip;
 
-cases! { "topology":
+cases! { "topology" with TestContext:
     redeclaring_keeps_messages_and_routes,
     declaring_over_conflicting_settings_fails [OtherSettings],
     opening_a_source_creates_and_settles_nothing [RemovedSource],
@@ -28,8 +27,7 @@ cases! { "topology":
     progress_reaches_the_end_only_after_consumption,
 }
 
-async fn redeclaring_keeps_messages_and_routes(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn redeclaring_keeps_messages_and_routes(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..3).await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_total(3).await?;
@@ -37,8 +35,7 @@ async fn redeclaring_keeps_messages_and_routes(sandbox: Arc<dyn BrokerSandbox>) 
     ctx.until_total(4).await
 }
 
-async fn lag_counts_unconsumed_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn lag_counts_unconsumed_messages(ctx: TestContext) -> TestResult {
     let until_lag = async |expected: u64| {
         let polling = async {
             let mut pacer = Pacer::start();
@@ -59,8 +56,7 @@ async fn lag_counts_unconsumed_messages(sandbox: Arc<dyn BrokerSandbox>) -> Test
     }
 }
 
-async fn progress_reaches_the_end_only_after_consumption(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn progress_reaches_the_end_only_after_consumption(ctx: TestContext) -> TestResult {
     let until_at_end = async |expected: bool| {
         let polling = async {
             let mut pacer = Pacer::start();
@@ -91,8 +87,7 @@ async fn progress_reaches_the_end_only_after_consumption(sandbox: Arc<dyn Broker
     }
 }
 
-async fn declaring_over_conflicting_settings_fails(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn declaring_over_conflicting_settings_fails(ctx: TestContext) -> TestResult {
     let other = ctx.sandbox.subscription("other", "occupied")?;
     ctx.sandbox.occupy(&other).await?;
     let result = ctx.broker.declare(&other).await;
@@ -105,8 +100,7 @@ async fn declaring_over_conflicting_settings_fails(sandbox: Arc<dyn BrokerSandbo
     Ok(())
 }
 
-async fn opening_a_source_creates_and_settles_nothing(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn opening_a_source_creates_and_settles_nothing(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..2).await?;
     let source = ctx.source().await?;
     ctx.close_with(source, 2).await?;
@@ -126,8 +120,7 @@ async fn check(ctx: &TestContext) -> Result<Vec<Finding>, BoxError> {
     Ok(ctx.within("the check", ctx.broker.check(&ctx.subscription)).await??)
 }
 
-async fn check_of_an_intact_topology_has_no_findings(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn check_of_an_intact_topology_has_no_findings(ctx: TestContext) -> TestResult {
     ctx.send_numbers(0..2).await?;
     let findings = check(&ctx).await?;
     ensure!(findings.is_empty(), "unexpected findings: {findings:?}");
@@ -144,36 +137,29 @@ async fn expect_refusal(ctx: &TestContext) -> TestResult {
     Ok(())
 }
 
-async fn check_finds_a_missing_source(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn check_finds_a_missing_source(ctx: TestContext) -> TestResult {
     ctx.sandbox.remove(Part::Source, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_missing_dead_letter_destination(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn check_finds_a_missing_dead_letter_destination(ctx: TestContext) -> TestResult {
     ctx.sandbox.remove(Part::DeadLetter, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_missing_route(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn check_finds_a_missing_route(ctx: TestContext) -> TestResult {
     ctx.sandbox.remove(Part::Route, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_limit_that_drops_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn check_finds_a_limit_that_drops_messages(ctx: TestContext) -> TestResult {
     ctx.sandbox.limit(&ctx.subscription).await?;
     let findings = check(&ctx).await?;
     ensure!(!findings.is_empty(), "the check missed a limit that drops messages");
     Ok(())
 }
 
-async fn retries_and_dead_letters_accept_what_the_source_accepts(
-    sandbox: Arc<dyn BrokerSandbox>,
-) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn retries_and_dead_letters_accept_what_the_source_accepts(ctx: TestContext) -> TestResult {
     let delay = ctx.sandbox.delay();
     let policy = RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO);
     let subscription = ctx.sandbox.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
@@ -201,8 +187,7 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(
     Ok(())
 }
 
-async fn broker_and_source_report_the_same_name(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn broker_and_source_report_the_same_name(ctx: TestContext) -> TestResult {
     let source = ctx.source().await?;
     let (broker, source) = (ctx.broker.product(), source.capabilities().product);
     ensure!(broker == source, "the broker is named {broker}, its source {source}");

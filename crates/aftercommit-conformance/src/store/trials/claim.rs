@@ -7,12 +7,10 @@ use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
-use crate::store::context::{
-    CONSUMER, Case, Handled, Ids, Sandbox, TestContext, TestResult, ensure, ids, numbers,
-};
+use crate::store::context::{CONSUMER, Case, Handled, Ids, TestContext, TestResult, ensure, ids, numbers};
 use crate::store::sandbox::Act;
 
-cases! { <S: InboxStore> "claim":
+cases! { <S: InboxStore> "claim" with TestContext:
     second_claim_is_a_duplicate,
     each_id_gets_its_own_result,
     keys_compare_byte_by_byte,
@@ -25,8 +23,7 @@ cases! { <S: InboxStore> "claim":
     overlapping_concurrent_claims_apply_each_id_once,
 }
 
-async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn second_claim_is_a_duplicate<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.finish(&mut session, &one).await?;
@@ -37,8 +34,7 @@ async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: Sandbox<S>) -> Test
     ctx.expect_claims(&one).await
 }
 
-async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn each_id_gets_its_own_result<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["b", "d", "e"])?).await?;
     session.begin().await?;
@@ -47,8 +43,7 @@ async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: Sandbox<S>) -> Test
     Ok(session.rollback().await?)
 }
 
-async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn keys_compare_byte_by_byte<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let pairs = [
         ["evt-4qD329Bz", "evt-4qd329bz"],
         ["caf\u{e9}-1", "cafe-1"],
@@ -75,8 +70,7 @@ async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: Sandbox<S>) -> TestRe
     Ok(())
 }
 
-async fn consumers_claim_independently<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn consumers_claim_independently<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     for consumer in ["billing", "mailer"] {
         let consumer = ConsumerName::new(consumer)?;
@@ -92,8 +86,7 @@ async fn consumers_claim_independently<S: InboxStore>(sandbox: Sandbox<S>) -> Te
     Ok(())
 }
 
-async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn ids_may_contain_special_characters<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let unusual = ids(&[
         "{",
         "}",
@@ -148,8 +141,7 @@ async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: Sandbox<S>) 
     Ok(session.rollback().await?)
 }
 
-async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn one_claim_takes_thousands_of_ids<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     let mut known = 0;
     for count in [1, 50, 100, 5000] {
@@ -168,8 +160,7 @@ async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: Sandbox<S>) ->
 }
 
 /// Detecting a duplicate through a failing INSERT would abort a PostgreSQL transaction.
-async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
     let both = ctx.handle(&mut session, &ids(&["1", "2"])?).await?;
@@ -177,21 +168,20 @@ async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: Sandbo
     ctx.expect_effects(&["1", "2"]).await
 }
 
-async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let second = waiting_claim(sandbox, true).await?;
+async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let second = waiting_claim(ctx, true).await?;
     ensure!(second.new == 0, "both claims of one id succeeded");
     Ok(())
 }
 
-async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let second = waiting_claim(sandbox, false).await?;
+async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let second = waiting_claim(ctx, false).await?;
     ensure!(second.new == 1, "the waiting claim failed although the first was rolled back");
     Ok(())
 }
 
 /// Claims an id while another open transaction holds it.
-async fn waiting_claim<S: InboxStore>(sandbox: Sandbox<S>, commit: bool) -> Result<Handled, BoxError> {
-    let ctx = TestContext::open(sandbox).await?;
+async fn waiting_claim<S: InboxStore>(ctx: TestContext<S>, commit: bool) -> Result<Handled, BoxError> {
     let one = ids(&["1"])?;
     let mut first = ctx.claimed(&one).await?;
     ctx.act(&mut first, Act::Effect("1")).await?;
@@ -210,10 +200,9 @@ async fn waiting_claim<S: InboxStore>(sandbox: Sandbox<S>, commit: bool) -> Resu
 }
 
 /// Four sessions claim overlapping sorted batches without deadlock, with one effect per id.
-async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
+async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const ROUNDS: usize = 25;
     const BATCH: usize = 20;
-    let ctx = TestContext::open(sandbox).await?;
     let lane = async |lane: usize| {
         let mut session = ctx.store.open().await?;
         let (mut new, mut conflicts) = (0, 0);

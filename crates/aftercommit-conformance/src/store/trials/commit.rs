@@ -7,18 +7,17 @@ use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
-use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, Ids, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::fixture::Ability;
 use crate::store::sandbox::{Act, Lost};
 
-cases! { <S: InboxStore> "commit":
+cases! { <S: InboxStore> "commit" with TestContext:
     refused_commit_is_reported_and_stores_nothing [DeferredConstraints],
     lost_request_is_unknown_and_the_id_can_be_claimed_again [LostAnswers],
     lost_response_is_unknown_and_the_id_is_then_a_duplicate [LostAnswers],
 }
 
-async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -32,21 +31,21 @@ async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(sandbox: S
 }
 
 async fn lost_request_is_unknown_and_the_id_can_be_claimed_again<S: InboxStore>(
-    sandbox: Sandbox<S>,
+    ctx: TestContext<S>,
 ) -> TestResult {
-    lost(sandbox, Lost::Request).await
+    lost(ctx, Lost::Request).await
 }
 
 async fn lost_response_is_unknown_and_the_id_is_then_a_duplicate<S: InboxStore>(
-    sandbox: Sandbox<S>,
+    ctx: TestContext<S>,
 ) -> TestResult {
-    lost(sandbox, Lost::Answer).await
+    lost(ctx, Lost::Answer).await
 }
 
 /// Claiming again on a new connection resolves the outcome, and there is one effect either way.
-async fn lost<S: InboxStore>(sandbox: Sandbox<S>, lost: Lost) -> TestResult {
-    let ctx = TestContext::open(Arc::clone(&sandbox)).await?;
-    let losing = TestContext { store: sandbox.losing(lost).await?, sandbox, consumer: ctx.consumer.clone() };
+async fn lost<S: InboxStore>(ctx: TestContext<S>, lost: Lost) -> TestResult {
+    let store = ctx.sandbox.losing(lost).await?;
+    let losing = TestContext { store, sandbox: Arc::clone(&ctx.sandbox), consumer: ctx.consumer.clone() };
     let one = ids(&["1"])?;
     let mut session = losing.claimed(&one).await?;
     losing.act(&mut session, Act::Effect("1")).await?;

@@ -5,10 +5,10 @@ use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
-use crate::store::context::{CONSUMER, Case, Sandbox, TestContext, TestResult, ensure, id, ids};
+use crate::store::context::{CONSUMER, Case, TestContext, TestResult, ensure, id, ids};
 use crate::store::sandbox::Attempts;
 
-cases! { <S: InboxStore> "counter":
+cases! { <S: InboxStore> "counter" with TestContext:
     failures_are_counted_with_their_times,
     failure_count_survives_rollbacks,
     counting_in_parallel_is_exact,
@@ -20,8 +20,7 @@ cases! { <S: InboxStore> "counter":
     any_error_text_can_be_stored,
 }
 
-async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn failures_are_counted_with_their_times<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
     let first = session.record_failure(&ctx.consumer, &one, "first").await?;
@@ -40,8 +39,7 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: Sandbox<S
     Ok(())
 }
 
-async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn failure_count_survives_rollbacks<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     session.rollback().await?;
@@ -56,9 +54,8 @@ async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: Sandbox<S>) ->
     Ok(())
 }
 
-async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
+async fn counting_in_parallel_is_exact<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const TIMES: u32 = 10;
-    let ctx = TestContext::open(sandbox).await?;
     let one = id("1")?;
     let lane = async || {
         let mut session = ctx.store.open().await?;
@@ -76,8 +73,7 @@ async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: Sandbox<S>) -> Te
     Ok(())
 }
 
-async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     for consumer in ["billing", "Billing", "mailer"] {
         let consumer = ConsumerName::new(consumer)?;
@@ -90,8 +86,7 @@ async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: Sandb
     Ok(())
 }
 
-async fn starts_are_counted<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn starts_are_counted<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
     for expected in 1..=3 {
@@ -104,8 +99,7 @@ async fn starts_are_counted<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     Ok(())
 }
 
-async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn clearing_starts_keeps_failures<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     for text in ["started", "failed", "other"] {
         session.record_start(&ctx.consumer, &id(text)?).await?;
@@ -121,8 +115,7 @@ async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: Sandbox<S>) -> T
     Ok(())
 }
 
-async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
     let starts = session.record_start(&ctx.consumer, &id("1")?).await?;
@@ -132,8 +125,7 @@ async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: Sandb
     Ok(())
 }
 
-async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn cleared_counters_restart_from_zero<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
         session.record_failure(&ctx.consumer, &id(text)?, "x").await?;
@@ -152,8 +144,7 @@ async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: Sandbox<S>) 
 }
 
 /// PostgreSQL rejects NUL in text, which must not prevent counting the failure.
-async fn any_error_text_can_be_stored<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn any_error_text_can_be_stored<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     let texts = ["", "a\0b", "\0", "\u{1}\u{7f}\n", "'; --", &"\u{1f980}".repeat(50_000)];
     for (number, text) in texts.iter().enumerate() {

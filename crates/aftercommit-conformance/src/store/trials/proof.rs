@@ -6,12 +6,12 @@ use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
 use crate::store::context::{
-    CONSUMER, Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
+    CONSUMER, Case, Ids, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
 };
 use crate::store::fixture::Ability;
 use crate::store::sandbox::Act;
 
-cases! { <S: InboxStore> "proof":
+cases! { <S: InboxStore> "proof" with TestContext:
     intact_transaction_passes,
     transaction_without_claims_is_checked,
     swallowed_error_is_detected_before_commit [FailedTransactions],
@@ -29,8 +29,7 @@ cases! { <S: InboxStore> "proof":
     non_durable_transaction_is_detected [UnsafeTransactions],
 }
 
-async fn intact_transaction_passes<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn intact_transaction_passes<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let ids = numbers(100)?;
     let mut session = ctx.claimed(&ids).await?;
     session.prove(&ctx.consumer, &ids.refs()).await?;
@@ -39,8 +38,7 @@ async fn intact_transaction_passes<S: InboxStore>(sandbox: Sandbox<S>) -> TestRe
     ctx.expect_claims(&ids).await
 }
 
-async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn transaction_without_claims_is_checked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let (one, none) = (ids(&["1"])?, Ids(Vec::new()));
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -61,8 +59,7 @@ async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: Sandbox<S
 }
 
 /// PostgreSQL answers COMMIT of an aborted transaction with ROLLBACK, which drivers report as success.
-async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn swallowed_error_is_detected_before_commit<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -73,8 +70,7 @@ async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: Sandb
     ctx.expect_usable(&mut session).await
 }
 
-async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     session.savepoint().await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -91,25 +87,24 @@ async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(sandbox: Sa
     ctx.expect_claims(&kept).await
 }
 
-async fn handler_rollback_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    ended_by(sandbox, Act::Rollback).await
+async fn handler_rollback_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ended_by(ctx, Act::Rollback).await
 }
 
-async fn handler_commit_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    ended_by(sandbox, Act::Commit).await
+async fn handler_commit_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ended_by(ctx, Act::Commit).await
 }
 
-async fn handler_commit_and_begin_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    ended_by(sandbox, Act::CommitAndBegin).await
+async fn handler_commit_and_begin_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ended_by(ctx, Act::CommitAndBegin).await
 }
 
-async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    ended_by(sandbox, Act::EndInStatement).await
+async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    ended_by(ctx, Act::EndInStatement).await
 }
 
 /// After a handler ends the transaction, the proof fails and the session cannot be reused.
-async fn ended_by<S: InboxStore>(sandbox: Sandbox<S>, end: Act<'_>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn ended_by<S: InboxStore>(ctx: TestContext<S>, end: Act<'_>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     let _ = ctx.act(&mut session, end).await;
@@ -122,8 +117,7 @@ async fn ended_by<S: InboxStore>(sandbox: Sandbox<S>, end: Act<'_>) -> TestResul
 }
 
 /// Writes that a handler makes after ending the transaction are discarded too.
-async fn only_the_store_can_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn only_the_store_can_commit<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     for end in [Act::Rollback, Act::Commit, Act::CommitAndBegin, Act::EndInStatement] {
         let mut session = ctx.within("the next claim", ctx.claimed(&one)).await??;
@@ -143,8 +137,7 @@ async fn only_the_store_can_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestRe
     Ok(())
 }
 
-async fn deleted_claim_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn deleted_claim_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let three = ids(&["1", "2", "3"])?;
     let mut session = ctx.claimed(&three).await?;
     ctx.act(&mut session, Act::DeleteClaim { consumer: CONSUMER, id: "2" }).await?;
@@ -153,8 +146,7 @@ async fn deleted_claim_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestRe
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn unclaimed_id_fails_the_proof<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1", "2"])?.refs()).await;
     expect_fault("the proof of more than was claimed", proof, Fault::Aborted)?;
@@ -162,8 +154,7 @@ async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S>) -> Tes
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn previously_handled_id_fails_the_proof<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -176,8 +167,7 @@ async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S
 }
 
 /// Committing a claim for an unhandled message would lose the message.
-async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1"])?.refs()).await;
     expect_fault("the proof of less than was claimed", proof, Fault::Aborted)?;
@@ -185,8 +175,7 @@ async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: Sandbox<S>
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn commit_requires_a_current_proof<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ensure!(session.commit().await.is_err(), "a commit without proof succeeded");
@@ -201,8 +190,7 @@ async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: Sandbox<S>) -> 
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn non_durable_transaction_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn non_durable_transaction_is_detected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::UnsafeCommit).await?;

@@ -5,10 +5,10 @@ use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::Session;
 
 use crate::case::cases;
-use crate::store::context::{Case, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::sandbox::Act;
 
-cases! { <S: InboxStore> "transaction":
+cases! { <S: InboxStore> "transaction" with TestContext:
     commit_keeps_claim_and_effect,
     rollback_discards_claim_and_effect,
     released_savepoints_keep_their_effects,
@@ -19,8 +19,7 @@ cases! { <S: InboxStore> "transaction":
     one_session_serves_many_transactions,
 }
 
-async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn commit_keeps_claim_and_effect<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -30,8 +29,7 @@ async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) -> Te
     ctx.expect_claims(&one).await
 }
 
-async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn rollback_discards_claim_and_effect<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -44,8 +42,7 @@ async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) 
     Ok(())
 }
 
-async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn released_savepoints_keep_their_effects<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let two = ids(&["1", "2"])?;
     let mut session = ctx.claimed(&two).await?;
     for effect in ["1", "2"] {
@@ -58,8 +55,7 @@ async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: Sandbox<
 }
 
 /// Models the second pass over a batch: each handler runs in a savepoint, and failed messages are unclaimed.
-async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let all = ids(&["1", "2", "3", "4", "5"])?;
     let mut session = ctx.claimed(&all).await?;
     for (effect, good) in [("1", true), ("2", false), ("3", false), ("4", true), ("5", false)] {
@@ -81,8 +77,7 @@ async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(sandbo
     ctx.expect_usable(&mut session).await
 }
 
-async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn nested_transactions_are_savepoints<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Nested("nested")).await?;
@@ -100,8 +95,7 @@ async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: Sandbox<S>) 
     ctx.expect_effects(&["nested"]).await
 }
 
-async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let (both, kept) = (ids(&["1", "2"])?, ids(&["1"])?);
     let mut session = ctx.claimed(&both).await?;
     session.unclaim(&ctx.consumer, &ids(&["2"])?.refs()).await?;
@@ -114,8 +108,7 @@ async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: Sandbox<S>) -
 }
 
 /// Unclaiming an id that was handled earlier would delete its record.
-async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -130,8 +123,7 @@ async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: Sandbo
     ctx.expect_claims(&one).await
 }
 
-async fn one_session_serves_many_transactions<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
-    let ctx = TestContext::open(sandbox).await?;
+async fn one_session_serves_many_transactions<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut session = ctx.store.open().await?;
     for number in 0..50 {
         let one = ids(&[format!("{number:02}")])?;
