@@ -73,6 +73,11 @@ pub(super) fn of_commit(error: &sqlx::Error) -> Fault {
     }
 }
 
+/// Wraps the error of one of the store's statements other than COMMIT.
+pub(super) fn statement_error(call: &'static str, source: sqlx::Error) -> StoreError {
+    error(of_statement(&source), call, source)
+}
+
 /// Wraps a driver error with the failed operation and, where known, the fix.
 pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> StoreError {
     let what = match (fault, code(&source)) {

@@ -96,7 +96,7 @@ impl_lease_store!(
         ) -> Result<Result<(), NotHeld>, StoreError> {
             const CALL: &str = "completing a lease";
             let installed = self.installation_on(db).await?;
-            let failed = |source| fault::error(fault::of_statement(&source), CALL, source);
+            let failed = |source| fault::statement_error(CALL, source);
             for template in [&installed.leases.delete_first, &installed.leases.complete] {
                 let query = sqlx::raw_sql(AssertSqlSafe(sql(&installed, template, key, Duration::ZERO)));
                 if query.execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
@@ -115,8 +115,8 @@ impl_lease_store!(
         ) -> Result<bool, StoreError> {
             let sql = self.installation_on(db).await?.tables.fill(&complete_all(&DIALECT, keys));
             let completed = sqlx::raw_sql(AssertSqlSafe(sql)).execute(db).await;
-            let completed = completed
-                .map_err(|source| fault::error(fault::of_statement(&source), "completing leases", source))?;
+            let completed =
+                completed.map_err(|source| fault::statement_error("completing leases", source))?;
             Ok(completed.rows_affected() == keys.len() as u64)
         }
     }

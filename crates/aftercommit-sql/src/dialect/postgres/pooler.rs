@@ -77,7 +77,7 @@ pub(super) async fn check_prepared_statements(
                 check that the connection pooler has enough server connections (default_pool_size)";
             Err(unavailable(what).with_source(source))
         }
-        Err(source) => Err(fault::error(fault::of_statement(&source), "preparing a statement", source)),
+        Err(source) => Err(fault::statement_error("preparing a statement", source)),
     }
 }
 

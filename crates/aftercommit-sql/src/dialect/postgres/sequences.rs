@@ -11,7 +11,7 @@ use super::inbox::PgInbox;
 use crate::sequences;
 
 fn failed(source: sqlx::Error) -> StoreError {
-    fault::error(fault::of_statement(&source), "advancing a sequence", source)
+    fault::statement_error("advancing a sequence", source)
 }
 
 impl PgInbox {

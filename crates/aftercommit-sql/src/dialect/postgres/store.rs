@@ -147,12 +147,9 @@ impl PgInbox {
     pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
         let installed = self.installation().await?;
         let mut conn = self.acquire().await?;
-        let found = with_timeout(
-            self.0.options.response_timeout(),
-            check::durability(&mut conn, &self.0.options, &installed),
-        )
-        .await;
-        found.map_err(|source| fault::error(fault::of_statement(&source), "checking the settings", source))
+        let checking = check::durability(&mut conn, &self.0.options, &installed);
+        let found = with_timeout(self.0.options.response_timeout(), checking).await;
+        found.map_err(|source| fault::statement_error("checking the settings", source))
     }
 
     /// Returns the schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
@@ -228,7 +225,7 @@ impl PgInbox {
                 Ok(Arc::clone(installation.get_or_init(|| Installation::new(&schema, options))))
             }
             Ok(Location::New(schema)) => Ok(Installation::new(&schema, options)),
-            Err(source) => Err(fault::error(fault::of_statement(&source), "looking up the schema", source)),
+            Err(source) => Err(fault::statement_error("looking up the schema", source)),
         }
     }
 
@@ -314,8 +311,7 @@ impl PgInbox {
                 let what = format!("their grants cannot be read: {source}");
                 Ok(Some(Finding::unchecked("the inbox and outbox tables", what, "check them as their owner")))
             }
-            found => found
-                .map_err(|source| fault::error(fault::of_statement(&source), "checking the grants", source)),
+            found => found.map_err(|source| fault::statement_error("checking the grants", source)),
         }
     }
 
@@ -427,14 +423,11 @@ impl_inbox_store!(
             const SQL: &str = "SELECT FROM {messages} WHERE consumer_name = $1 ORDER BY message_id LIMIT 1";
             let sql = inline(SQL, &self.installation().await?.tables, &[Literal::text(consumer.as_str())]);
             let mut conn = self.acquire().await?;
-            let found = with_timeout(
-                self.0.options.response_timeout(),
-                sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *conn),
-            )
-            .await;
+            let query = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(&mut *conn);
+            let found = with_timeout(self.0.options.response_timeout(), query).await;
             found
                 .map(|rows| rows.is_empty())
-                .map_err(|source| fault::error(fault::of_statement(&source), "reading the inbox", source))
+                .map_err(|source| fault::statement_error("reading the inbox", source))
         }
     }
 );

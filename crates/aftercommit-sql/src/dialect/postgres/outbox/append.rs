@@ -101,7 +101,7 @@ async fn execute(
     query: Query<'_, Postgres, PgArguments>,
 ) -> Result<u64, StoreError> {
     let result = query.execute(db).await;
-    Ok(result.map_err(|source| fault::error(fault::of_statement(&source), call, source))?.rows_affected())
+    Ok(result.map_err(|source| fault::statement_error(call, source))?.rows_affected())
 }
 
 /// Returns one of the ids that the outbox has.
@@ -113,7 +113,7 @@ async fn find(
 ) -> Result<Option<String>, StoreError> {
     let query = sqlx::query_scalar(installed.outbox.find.clone()).bind(ids).persistent(false);
     let found = query.fetch_optional(db).await;
-    found.map_err(|source| fault::error(fault::of_statement(&source), call, source))
+    found.map_err(|source| fault::statement_error(call, source))
 }
 
 #[derive(Default)]
