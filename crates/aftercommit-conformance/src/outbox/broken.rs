@@ -296,7 +296,8 @@ forward! {
             match self.broken {
                 Broken::PrunesYoung => self.sandbox.pass(2 * age).await.map_err(sandbox_error)?,
                 Broken::PrunesUnpublished => {
-                    let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
+                    let token = Token::new("broken", 0);
+                    let orders = Orders::all(Order::None);
                     let left = self.inner.claim(&token, age, &ClaimRequest::new(limit, &orders)).await?;
                     let ids: Vec<_> = left.iter().map(|event| event.id.as_str()).collect();
                     self.inner.complete(&token, &ids).await?;
