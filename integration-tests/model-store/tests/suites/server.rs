@@ -140,7 +140,9 @@ async fn claim_ahead_that_times_out_keeps_the_commit(database: &Database, store:
 }
 
 async fn locked_key_is_skipped_until_its_client_is_killed(database: &Database, store: &ModelStore) {
-    let ((scope, record), failures, request) = (stored_message(), store.failure_store(), lease_request());
+    let (scope, record) = stored_message();
+    let failures = store.failure_store();
+    let request = lease_request();
     failures.enqueue(&scope, &[record]).await.unwrap();
     database.set_interceptor(|statement| Reply { latency: SECOND * statement.commits.into(), loss: None });
     let mut frozen = failures.lease(&scope, &request);
