@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
-use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
+use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
 use aftercommit_sql::sqlx::{self, AssertSqlSafe, ConnectOptions as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
@@ -35,27 +35,24 @@ impl InboxFixture for PostgresInboxFixture {
     }
 
     async fn open(&self, _trial: &str) -> Result<Arc<dyn InboxSandbox<PgInbox>>, BoxError> {
-        open(*self == Self::SeaOrm).await
-    }
-}
-
-async fn open(uses_sea_orm: bool) -> Result<Arc<dyn InboxSandbox<PgInbox>>, BoxError> {
-    let server = PgConnectOptions::from_str(&test_servers::services::postgres::url()?)
-        .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
-    let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
-    let address = format!("{}:{}", server.get_host(), server.get_port());
-    let mut db = server.connect().await.map_err(|error| {
-        format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
-    })?;
-    let sql = format!(
-        "CREATE SCHEMA {schema}; SET search_path = {schema}; CREATE TABLE {schema}.effects \
+        let server = PgConnectOptions::from_str(&test_servers::services::postgres::url()?)
+            .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
+        let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
+        let address = format!("{}:{}", server.get_host(), server.get_port());
+        let mut db = server.connect().await.map_err(|error| {
+            format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
+        })?;
+        let sql = format!(
+            "CREATE SCHEMA {schema}; SET search_path = {schema}; CREATE TABLE {schema}.effects \
              (number bigserial, consumer text NOT NULL, id bytea NOT NULL, note text NOT NULL); \
              CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)"
-    );
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
-    let sandbox = PgSandbox { server, schema, observer: Mutex::new(db), uses_sea_orm };
-    sandbox.store().await?.migrate().await?;
-    Ok(Arc::new(sandbox))
+        );
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
+        let uses_sea_orm = *self == Self::SeaOrm;
+        let sandbox = PgSandbox { server, schema, observer: Mutex::new(db), uses_sea_orm };
+        sandbox.store().await?.migrate().await?;
+        Ok(Arc::new(sandbox))
+    }
 }
 
 struct PgSandbox {
@@ -64,18 +61,6 @@ struct PgSandbox {
     /// Kept open because tests poll, and the server starts a process for each connection.
     observer: Mutex<PgConnection>,
     uses_sea_orm: bool,
-}
-
-impl PgSandbox {
-    fn pool(&self) -> PgPool {
-        // Handlers use unqualified table names.
-        let server = self.server.clone().options([("search_path", self.schema.as_str())]);
-        PgPoolOptions::new().max_connections(6).connect_lazy_with(server)
-    }
-
-    fn fill(&self, sql: &str) -> AssertSqlSafe<String> {
-        AssertSqlSafe(sql.replace("{schema}", &self.schema))
-    }
 }
 
 #[async_trait]
@@ -87,7 +72,10 @@ impl InboxSandbox<PgInbox> for PgSandbox {
             .idle_in_transaction_timeout(Duration::from_secs(600))?
             .statement_timeout(Duration::from_secs(120))?
             .lock_timeout(Duration::from_secs(60))?;
-        Ok(PgInbox::with_options(self.pool(), options))
+        // Handlers use unqualified table names.
+        let server = self.server.clone().options([("search_path", self.schema.as_str())]);
+        let pool = PgPoolOptions::new().max_connections(6).connect_lazy_with(server);
+        Ok(PgInbox::with_options(pool, options))
     }
 
     async fn record(&self, db: &mut PgConnection, effect: &Effect) -> Result<(), Failure> {
@@ -114,19 +102,19 @@ impl InboxSandbox<PgInbox> for PgSandbox {
     }
 
     async fn effects(&self) -> Result<Vec<Effect>, BoxError> {
-        let sql = self.fill("SELECT consumer, id, note FROM {schema}.effects ORDER BY number");
+        let sql = "SELECT consumer, id, note FROM effects ORDER BY number";
         let rows: Vec<(String, Vec<u8>, String)> =
             sqlx::query_as(sql).fetch_all(&mut *self.observer.lock().await).await?;
         Ok(rows.into_iter().map(|(consumer, id, note)| Effect { consumer, id, note }).collect())
     }
 
     async fn handled(&self) -> Result<Vec<(String, String)>, BoxError> {
-        let sql = self.fill("SELECT consumer_name, message_id FROM {schema}.inbox_messages");
+        let sql = "SELECT consumer_name, message_id FROM inbox_messages";
         Ok(sqlx::query_as(sql).fetch_all(&mut *self.observer.lock().await).await?)
     }
 
     async fn failures(&self) -> Result<u64, BoxError> {
-        let sql = self.fill("SELECT coalesce(sum(failures), 0)::bigint FROM {schema}.inbox_attempts");
+        let sql = "SELECT coalesce(sum(failures), 0)::bigint FROM inbox_attempts";
         let sum: i64 = sqlx::query_scalar(sql).fetch_one(&mut *self.observer.lock().await).await?;
         Ok(u64::try_from(sum)?)
     }
@@ -148,7 +136,7 @@ impl InboxSandbox<PgInbox> for PgSandbox {
     }
 
     async fn tear_down(&self) -> Result<(), BoxError> {
-        let sql = self.fill("DROP SCHEMA {schema} CASCADE");
+        let sql = AssertSqlSafe(format!("DROP SCHEMA {} CASCADE", self.schema));
         sqlx::raw_sql(sql).execute(&mut *self.observer.lock().await).await?;
         Ok(())
     }

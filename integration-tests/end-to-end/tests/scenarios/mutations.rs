@@ -1,6 +1,5 @@
 //! Mutation tests of the inbox suite: when the broker or the store violates a guarantee, the tests for it must fail.
 
-mod broken_store;
 mod relay;
 
 use std::sync::Arc;
@@ -9,12 +8,11 @@ use std::time::Duration;
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::driver::store::{self, Defect};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
+use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_memory::driver::Broken;
 use test_support::memory;
-use test_support::suites::{self, AnyInboxFixture, AnyStore};
-
-use broken_store::BrokenInboxFixture;
+use test_support::suites::{self, AnyInboxFixture};
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> memory::Fixture {
@@ -24,8 +22,7 @@ fn fixture(broken: Option<Broken>, other: bool) -> memory::Fixture {
 
 fn failing(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broken, defect.is_some()));
-    let inbox_fixture =
-        AnyInboxFixture::new(BrokenInboxFixture { defect: defect.unwrap_or(Defect::None) }, AnyStore::basic);
+    let inbox_fixture = AnyInboxFixture::broken(SqliteInboxFixture, defect.unwrap_or(Defect::None));
     failing_of(&suites::inbox(&broker, &inbox_fixture), names)
 }
 

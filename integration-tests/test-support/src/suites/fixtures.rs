@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::driver::inbox::{Effect, InboxFixture, InboxSandbox};
-use aftercommit_conformance::driver::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
+use aftercommit_conformance::driver::store::{
+    Ability, Act, Attempts, BrokenStore, Defect, Lost, StoreFixture, StoreSandbox,
+};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::InboxStore;
 
@@ -18,7 +20,13 @@ pub struct AnyInboxFixture(Box<dyn InboxFixture<Store = AnyStore>>);
 impl AnyInboxFixture {
     /// `erase` is [`AnyStore::full`] or [`AnyStore::basic`].
     pub fn new<B: InboxFixture>(inbox_fixture: B, erase: fn(B::Store) -> AnyStore) -> Arc<Self> {
-        Arc::new(Self(Box::new(Adapter { inner: inbox_fixture, erase })))
+        Arc::new(Self(Box::new(Adapter::new(inbox_fixture, erase))))
+    }
+
+    /// A fixture whose stores have `defect`, and only the features of [`AnyStore::basic`].
+    pub fn broken<B: InboxFixture>(inbox_fixture: B, defect: Defect) -> Arc<Self> {
+        let erase = move |store: B::Store| AnyStore::basic(BrokenStore::with_defect(store, defect));
+        Arc::new(Self(Box::new(Adapter::new(inbox_fixture, erase))))
     }
 }
 
@@ -28,13 +36,19 @@ pub struct AnyStoreFixture(pub(super) Arc<dyn StoreFixture<AnyStore>>);
 impl AnyStoreFixture {
     /// `erase` is [`AnyStore::full`] or [`AnyStore::basic`].
     pub fn new<S: InboxStore>(fixture: impl StoreFixture<S>, erase: fn(S) -> AnyStore) -> Self {
-        Self(Arc::new(Adapter { inner: fixture, erase }))
+        Self(Arc::new(Adapter::new(fixture, erase)))
     }
 }
 
 struct Adapter<T, S> {
     inner: T,
-    erase: fn(S) -> AnyStore,
+    erase: Arc<dyn Fn(S) -> AnyStore + Send + Sync>,
+}
+
+impl<T, S> Adapter<T, S> {
+    fn new(inner: T, erase: impl Fn(S) -> AnyStore + Send + Sync + 'static) -> Self {
+        Self { inner, erase: Arc::new(erase) }
+    }
 }
 
 forward! {
@@ -49,7 +63,7 @@ forward! {
         type Store = AnyStore;
 
         async fn open(&self, trial: &str) -> Result<Arc<dyn InboxSandbox<AnyStore>>> {
-            Ok(Arc::new(Adapter { inner: self.inner.open(trial).await?, erase: self.erase }))
+            Ok(Arc::new(Adapter { inner: self.inner.open(trial).await?, erase: Arc::clone(&self.erase) }))
         }
     }
     fn product() -> &'static str;
@@ -59,7 +73,7 @@ forward! {
 forward! {
     [impl<S: InboxStore> InboxSandbox<AnyStore> for Adapter<Arc<dyn InboxSandbox<S>>, S>] to |this| this.inner, {
         async fn store(&self) -> Result<AnyStore> {
-            self.inner.store().await.map(self.erase)
+            self.inner.store().await.map(&*self.erase)
         }
     }
     async fn record(db: &mut AnySession => typed_connection, effect: &Effect) -> Result<(), Failure>;
@@ -77,7 +91,7 @@ forward! {
 forward! {
     [impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<AnyStore> for Adapter<F, S>] to |this| this.inner, {
         async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<AnyStore>>> {
-            Ok(Arc::new(Adapter { inner: self.inner.sandbox(trial).await?, erase: self.erase }))
+            Ok(Arc::new(Adapter { inner: self.inner.sandbox(trial).await?, erase: Arc::clone(&self.erase) }))
         }
     }
     fn absent() -> Vec<(Ability, &'static str)>;
@@ -87,7 +101,7 @@ forward! {
 forward! {
     [impl<S: InboxStore> StoreSandbox<AnyStore> for Adapter<Arc<dyn StoreSandbox<S>>, S>] to |this| this.inner, {
         async fn store(&self, connections: u32) -> Result<AnyStore> {
-            self.inner.store(connections).await.map(self.erase)
+            self.inner.store(connections).await.map(&*self.erase)
         }
 
         async fn unsafe_stores(&self) -> Result<Vec<(&'static str, AnyStore)>> {
@@ -96,7 +110,7 @@ forward! {
         }
 
         async fn losing(&self, lost: Lost) -> Result<AnyStore> {
-            self.inner.losing(lost).await.map(self.erase)
+            self.inner.losing(lost).await.map(&*self.erase)
         }
     }
     fn patience() -> Duration;
