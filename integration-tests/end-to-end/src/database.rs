@@ -11,7 +11,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
 use crate::unique_suffix;
-use crate::until::{TIMEOUT, until};
+use crate::until::{TIMEOUT, until, until_eq};
 
 /// The effects table has no unique key, which would hide duplicate effects.
 const EFFECTS: &str = "CREATE TABLE effects (message_id text COLLATE \"C\" NOT NULL, note text, \
@@ -136,6 +136,15 @@ impl Database {
         let mut conn = self.connect().await;
         let query = sqlx::query_scalar(AssertSqlSafe(sql.to_owned()));
         query.fetch_one(&mut conn).await.unwrap_or_else(|error| panic!("{sql}: {error}"))
+    }
+
+    /// Waits until exactly one of this schema's sessions waits for a lock.
+    pub async fn until_blocked(&self, what: &str) {
+        let waiting = format!(
+            "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
+            self.schema
+        );
+        until_eq(what, TIMEOUT, || self.number(&waiting), 1).await;
     }
 
     /// The number of effects of each message.

@@ -1,6 +1,6 @@
 //! Three instances of one `Service` on a private node of each broker, with only the URL changed.
 
-use aftercommit::{Service, ServiceError, ServiceHandle};
+use aftercommit::Service;
 use aftercommit_core::{EventType, Failure, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::node;
@@ -11,9 +11,9 @@ use aftercommit_sql::PgInbox;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnection;
-use tokio::task::{JoinHandle, block_in_place};
-use tokio::time::timeout;
+use tokio::task::block_in_place;
 
+use crate::instance::Instance;
 use crate::ordered;
 
 const ORDERS: i64 = 10;
@@ -42,30 +42,14 @@ async fn apply<const CONSUMER: usize, const IS_ADDED: bool>(
     effect(db, &format!("{}/{}", CONSUMERS[CONSUMER], event.order), &event.version.to_string()).await
 }
 
-struct Instance(ServiceHandle, JoinHandle<Result<(), ServiceError>>);
-
-impl Instance {
-    fn spawn(database: &Database, url: &str) -> Self {
-        let [shipping, billing] =
-            CONSUMERS.map(|name| Subscription::topic(name, "orders").unwrap().ordered());
-        let service = Service::new(PgInbox::with_options(database.pool(10), database.options()), url)
-            .consumer(shipping, Router::new().event(apply::<0, true>).event(apply::<0, false>))
-            .consumer(billing, Router::new().event(apply::<1, true>).event(apply::<1, false>))
-            .relay()
-            .shutdown_on(std::future::pending());
-        Self(service.handle(), tokio::spawn(service.run()))
-    }
-
-    async fn started(&mut self) {
-        let has_started = timeout(TIMEOUT, self.0.started()).await;
-        assert!(has_started.is_ok(), "{:?}", self.0.not_ready());
-        assert!(has_started.unwrap(), "{:?}", (&mut self.1).await);
-    }
-
-    async fn stop(self) {
-        self.0.shut_down();
-        timeout(TIMEOUT, self.1).await.unwrap().unwrap().unwrap();
-    }
+fn spawn(database: &Database, url: &str) -> Instance {
+    let [shipping, billing] = CONSUMERS.map(|name| Subscription::topic(name, "orders").unwrap().ordered());
+    let service = Service::new(PgInbox::with_options(database.pool(10), database.options()), url)
+        .consumer(shipping, Router::new().event(apply::<0, true>).event(apply::<0, false>))
+        .consumer(billing, Router::new().event(apply::<1, true>).event(apply::<1, false>))
+        .relay()
+        .shutdown_on(std::future::pending());
+    Instance::spawn(service)
 }
 
 struct Shop {
@@ -129,15 +113,15 @@ async fn run(url: &str, kill: Control<'_>, start: Control<'_>) {
 
     block_in_place(kill).unwrap();
     shop.append().await;
-    let mut instances = Vec::from_iter((0..3).map(|_| Instance::spawn(&database, url)));
+    let starting = [(); 3].map(|()| spawn(&database, url));
     start_broker(url, start).await;
-    join_all(instances.iter_mut().map(Instance::started)).await;
+    let mut instances = join_all(starting.map(Instance::started)).await;
     shop.assert_applied_once_in_order("the start").await;
 
     for _ in 0..3 {
-        let mut next = Instance::spawn(&database, url);
+        let next = spawn(&database, url);
         shop.append().await;
-        next.started().await;
+        let next = next.started().await;
         shop.append().await;
         shop.wait_for("SELECT count(*) FROM effects", 2 * ORDERS * (shop.version - 6) + 1).await;
         instances.remove(0).stop().await;

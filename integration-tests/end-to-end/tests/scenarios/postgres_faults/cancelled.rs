@@ -1,11 +1,8 @@
 //! Futures dropped during a round trip to a slow database.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{RetryPolicy, Subscription};
-use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use futures_util::future::join_all;
@@ -24,10 +21,8 @@ const SEED: u64 = 6;
 /// must remain usable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_future_leaves_no_connection_inside_a_transaction() {
-    let node = node::shared_postgres().await;
-    let fixture = Fixture::on(&node.url(), "cancelled").await;
-    let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port()))).unwrap();
-    let db = fixture.db.with(|server| server.port(proxy.addr().port()));
+    let fixture = Fixture::new("cancelled").await;
+    let (proxy, db) = fixture.proxied().await;
     let early: Vec<_> = (0..20).map(|n| format!("early-{n}")).collect();
     fixture.queue.publish(&early).await;
     proxy.latency(Duration::from_millis(200));

@@ -1,11 +1,9 @@
 //! The response to COMMIT is lost, so the outcome is unknown until the message is claimed again.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use aftercommit_conformance::driver::proxy::{Direction, Pattern, Trigger};
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::Running;
 use aftercommit_sql::PgInbox;
@@ -33,10 +31,8 @@ struct Proxied {
 }
 
 async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Proxied {
-    let node = node::shared_postgres().await;
-    let fixture = Fixture::on(&node.url(), name).await;
-    let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port()))).unwrap();
-    let db = fixture.db.with(|server| server.port(proxy.addr().port()));
+    let fixture = Fixture::new(name).await;
+    let (proxy, db) = fixture.proxied().await;
     let options = fixture.db.options().statement_timeout(statement_timeout).unwrap();
     let inbox = PgInbox::with_options(db.pool(6), options);
     let running = fixture.start(fixture.lanes_only(inbox)).await;

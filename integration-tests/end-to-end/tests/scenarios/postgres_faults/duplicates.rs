@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_end_to_end::database::effect;
-use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
@@ -47,11 +47,7 @@ async fn two_copies(name: &str, fails: bool) -> (Fixture, u32) {
     fixture.queue.publish(["X"]).await;
     until_true("the first handler runs", TIMEOUT, || calls.load(Ordering::SeqCst) == 1).await;
     fixture.queue.publish(["X"]).await;
-    let waits = format!(
-        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
-        fixture.db.schema()
-    );
-    until_eq("the second copy waits for the lock", TIMEOUT, || fixture.db.number(&waits), 1).await;
+    fixture.db.until_blocked("the second copy waits for the lock").await;
     resume.notify_one();
     fixture.db.expect_one_effect_each(&["X".to_owned()], TIMEOUT).await;
     fixture.queue.publish(["X"]).await;

@@ -1,8 +1,10 @@
 //! The fixture: a database, a queue and the final assertions.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::metrics::Metrics;
@@ -29,6 +31,14 @@ impl Fixture {
         let db = Database::create(url, name).await;
         let queue = Queue::shared(db.schema()).await;
         Self { db, queue }
+    }
+
+    /// A proxy for the shared PostgreSQL, and this fixture's database behind it.
+    pub(crate) async fn proxied(&self) -> (Proxy, Database) {
+        let port = node::shared_postgres().await.port();
+        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).unwrap();
+        let db = self.db.with(|server| server.port(proxy.addr().port()));
+        (proxy, db)
     }
 
     /// A consumer on six connections with four lanes and small batches.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::node;
-use aftercommit_end_to_end::until::{TIMEOUT, until_eq};
 use aftercommit_inbox::Consumer;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::PgInbox;
@@ -36,11 +35,7 @@ async fn message_released_at_shutdown_is_not_overtaken() {
     let consumer =
         Consumer::new(PgInbox::with_options(db.pool(3), db.options()), inserting_handler()).lanes(1);
     let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
-    let waiting = format!(
-        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
-        db.schema()
-    );
-    until_eq("the consumer waits for the claim", TIMEOUT, || db.number(&waiting), 1).await;
+    db.until_blocked("the consumer waits for the claim").await;
     running.shut_down();
     running.ended().await.unwrap();
     assert_eq!(db.effects().await, BTreeMap::new());
