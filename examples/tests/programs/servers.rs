@@ -115,7 +115,7 @@ channel.connection.close()
 #[test]
 fn readme_consumer_applies_each_order_from_pika_once() {
     readme_consumer(Some(&VirtualHost::new()), 1, |project| {
-        let mut python = Command::new(test_servers::python::with_pika().unwrap());
+        let mut python = Command::new(test_servers::python::with_clients().unwrap());
         assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());
     });
 }

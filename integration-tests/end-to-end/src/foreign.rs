@@ -1,7 +1,7 @@
 //! Runs the Python programs in `foreign/`, which are independent of aftercommit.
 
 use std::path::Path;
-use std::process::{self, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use aftercommit_core::BoxError;
@@ -12,8 +12,9 @@ use tokio::time::timeout;
 
 /// The command for `foreign/NAME`, with its input and output piped.
 #[must_use]
-pub fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
-    let mut command = Command::from(python);
+pub fn command(name: &str, args: &[&str]) -> Command {
+    let python = test_servers::python::with_clients().unwrap_or_else(|error| panic!("{error}"));
+    let mut command = Command::new(python);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../foreign").join(name)).args(args);
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -24,13 +25,8 @@ pub fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
 }
 
 /// Runs a program that takes a JSON list of steps, and returns the messages of each step that reads.
-pub async fn run_steps(
-    python: process::Command,
-    name: &str,
-    broker: &str,
-    steps: Vec<Value>,
-) -> Result<Vec<Vec<Value>>, BoxError> {
-    let mut child = command(python, name, &[broker]).spawn()?;
+pub async fn run_steps(name: &str, broker: &str, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
+    let mut child = command(name, &[broker]).spawn()?;
     child.stdin.take().expect("a pipe").write_all(Value::from(steps).to_string().as_bytes()).await?;
     let output = child.wait_with_output().await?;
     assert!(output.status.success(), "{name} failed: {}", output.status);
@@ -49,14 +45,7 @@ impl Script {
     /// Starts `foreign/NAME`.
     #[must_use]
     pub fn start(name: &str, args: &[&str]) -> Self {
-        let python = test_servers::python::with_pika().unwrap_or_else(|error| panic!("{error}"));
-        Self::start_with(process::Command::new(python), name, args)
-    }
-
-    /// Like [`Self::start`], with another interpreter from [`test_servers::python`].
-    #[must_use]
-    pub fn start_with(python: process::Command, name: &str, args: &[&str]) -> Self {
-        let mut child = command(python, name, args)
+        let mut child = command(name, args)
             .stdin(Stdio::null())
             .spawn()
             .unwrap_or_else(|error| panic!("{name}: {error}"));

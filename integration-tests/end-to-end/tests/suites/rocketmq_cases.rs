@@ -33,6 +33,19 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials
 }
 
+/// A proxy for the shared server.
+fn proxy() -> Result<Proxy, BoxError> {
+    let url = Product::RocketMq.url("");
+    let address = url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
+    Ok(Proxy::start(address.parse()?)?)
+}
+
+/// Connects with the shortest invisible time, and without a name server.
+async fn connect_through(proxy: &Proxy) -> Result<Arc<dyn Broker>, BoxError> {
+    let url = format!("rocketmq://{}?invisible_time=10000&accept_start_position=true", proxy.addr());
+    Ok(products::connect(&url).await?)
+}
+
 /// A subscription with one message.
 struct Setup {
     /// Between the consumers and the server.
@@ -45,7 +58,6 @@ struct Setup {
 impl Setup {
     async fn new(retry: RetryPolicy) -> Result<Self, BoxError> {
         let url = Product::RocketMq.url("");
-        let address = url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
         let name = format!("renewal-{}", unique_suffix());
         let subscription = Subscription::new(&name, &name)?.with_retry(retry);
         let broker = products::connect(&url).await?;
@@ -56,18 +68,11 @@ impl Setup {
             [Message::new("x").with_id(ID)],
         )
         .await;
-        Ok(Self {
-            proxy: Proxy::start(address.parse()?)?,
-            broker,
-            subscription,
-            database: test_consumer::database().await?,
-        })
+        Ok(Self { proxy: proxy()?, broker, subscription, database: test_consumer::database().await? })
     }
 
-    /// Starts a consumer with the shortest invisible time, and without a name server.
     async fn start(&self, handler: &TestHandler) -> Result<Running, BoxError> {
-        let url = format!("rocketmq://{}?invisible_time=10000&accept_start_position=true", self.proxy.addr());
-        let broker = products::connect(&url).await?;
+        let broker = connect_through(&self.proxy).await?;
         Ok(handler.consumer(&self.database).start(broker, self.subscription.clone()).await?)
     }
 

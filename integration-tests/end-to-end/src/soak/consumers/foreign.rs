@@ -1,6 +1,5 @@
 //! Publishes through an independent Python client.
 
-use std::process;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -26,13 +25,12 @@ struct Running {
 
 impl Producer {
     pub(super) fn start(
-        python: process::Command,
         program: &str,
         args: [&str; 2],
         flush_timeout: Duration,
         mut report: impl FnMut(&str) + Send + 'static,
     ) -> Self {
-        let mut child = command(python, program, &args).spawn().expect("a Python program");
+        let mut child = command(program, &args).spawn().expect("a Python program");
         let (lines, out) = (child.stdin.take().expect("piped"), child.stdout.take().expect("piped"));
         let reports = tokio::spawn(async move {
             let mut lines = BufReader::new(out).lines();

@@ -11,7 +11,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,10 +56,8 @@ pub(super) fn profile(driver: &Driver, servers: &Servers, seed: u64) -> Profile 
         let must_apply = !load::kind(number).is_dead_lettered();
         shared.lock().expect("no panic").report(number, partition, offset, must_apply);
     };
-    let python =
-        Command::new(test_servers::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}")));
     let (bootstrap, _) = servers.broker.url.trim_start_matches("kafka://").split_once('?').expect("a query");
-    let producer = Producer::start(python, "produce_lines.py", [bootstrap, TOPIC], TIMEOUT, report);
+    let producer = Producer::start("produce_lines.py", [bootstrap, TOPIC], TIMEOUT, report);
 
     let (assignor, statics) = (assignor(seed), [true, false, (seed / 2).is_multiple_of(2)]);
     driver.log(format!("assignor {assignor}; static members: {statics:?}"));

@@ -62,9 +62,8 @@ pub(super) fn profile(servers: &Servers, is_long: bool) -> Profile {
         let number = load::number(line).unwrap_or_else(|| panic!("not a report: {line}"));
         shared.lock().expect("no panic").insert(number);
     };
-    let python = test_servers::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
     let (direct, _) = servers.broker.url.split_once('?').expect("a query");
-    let producer = Producer::start(python, "produce_pulsar.py", [direct, TOPIC], FLUSH_TIMEOUT, report);
+    let producer = Producer::start("produce_pulsar.py", [direct, TOPIC], FLUSH_TIMEOUT, report);
 
     let [broker, admin] = [0, 1].map(|number| servers.broker.proxies[number].addr());
     let url = format!(

@@ -3,15 +3,11 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
-use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_core::{Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::products::Product;
-use aftercommit_end_to_end::test_consumer::id;
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
-use aftercommit_inbox::{Consumer, Handled, Handler, HealthIssue, Running};
-use aftercommit_sql::PgInbox;
-use async_trait::async_trait;
-use sqlx::postgres::PgConnection;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, shut_down};
+use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
+use aftercommit_inbox::{HealthIssue, Running};
 
 use super::fixture::{Setup, message_with_id, messages_with_ids};
 use crate::support::TestResult;
@@ -30,11 +26,10 @@ fn subscription(name: &str) -> Subscription {
 pub(crate) async fn dead_letters(product: Product) -> TestResult {
     let setup = Setup::new(product, "dead-letters", subscription).await?;
     let gone = setup.broker.dead_letter(&setup.subscription);
-    let running = start(&setup, Failure::poison).await?;
+    let running = start(&setup, || Step::Poison).await?;
     setup.remove(&gone).await?;
     is_held_until_repaired(&setup, &running, "dead letters").await;
-    running.shut_down();
-    running.ended().await?;
+    shut_down(running).await?;
     assert!(setup.dead_letters(1).await?.contains_key("bad"));
     Ok(())
 }
@@ -46,17 +41,13 @@ pub(crate) async fn tier(product: Product) -> TestResult {
         .broker
         .again(&setup.subscription, Message::default(), TIER)
         .ok_or("the broker has no retry tiers")?;
-    let running = start(&setup, Failure::transient).await?;
+    let running = start(&setup, || Step::Fail).await?;
     setup.remove(&copy.destination).await?;
     is_held_until_repaired(&setup, &running, "tiers").await;
-    let is_dead_lettered = || async {
-        let waits =
-            setup.database.number("SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0").await;
-        if waits == 0 { Ok(()) } else { Err("not dead-lettered yet".to_owned()) }
-    };
-    until("the message is retried and dead-lettered", TIMEOUT, is_dead_lettered).await;
-    running.shut_down();
-    running.ended().await?;
+    let attempts = "SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0";
+    until_eq("the message is retried and dead-lettered", TIMEOUT, || setup.database.number(attempts), 0)
+        .await;
+    shut_down(running).await?;
     assert!(setup.dead_letters(1).await?.contains_key("bad"));
     Ok(())
 }
@@ -74,22 +65,7 @@ async fn is_held_until_repaired(setup: &Setup, running: &Running, part: &'static
     until_true("health recovers", TIMEOUT, || !is_reported()).await;
 }
 
-async fn start(setup: &Setup, fails: fn(String) -> Failure) -> Result<Running, aftercommit_core::BoxError> {
-    let database: &Database = &setup.database;
-    let consumer = Consumer::new(database.inbox(), TestHandler(fails));
-    Ok(consumer.start(setup.broker.clone(), setup.subscription.clone()).await?)
-}
-
-struct TestHandler(fn(String) -> Failure);
-
-#[async_trait]
-impl Handler<PgInbox> for TestHandler {
-    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-        let id = id(message);
-        if id == "bad" {
-            return Err((self.0)("it fails".to_owned()));
-        }
-        effect(db, &id, "").await?;
-        Ok(Handled::Applied)
-    }
+async fn start(setup: &Setup, fails: fn() -> Step) -> Result<Running, aftercommit_core::BoxError> {
+    let handler = TestHandler::new(move |id| if id == "bad" { fails() } else { Step::Apply });
+    Ok(handler.consumer(&setup.database).start(setup.broker.clone(), setup.subscription.clone()).await?)
 }

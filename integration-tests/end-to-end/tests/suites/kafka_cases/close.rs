@@ -12,7 +12,7 @@ use test_support::broker::take;
 use test_support::kafka::server::NODES;
 use tokio::time::timeout;
 
-use super::fixture::{QUIET, Setup, ack, ids, proxied_config};
+use super::fixture::{QUIET, Setup, ack, assert_acks_are_lost, ids, proxied_config};
 use super::threads;
 use crate::support::TestResult;
 
@@ -172,10 +172,7 @@ async fn closes_despite(
         let nothing = matches!(settled, Ok(Settled::Staged) | Err(SettleError::Lost { .. }));
         assert!(nothing, "unexpected ack result: {settled:?}");
     }
-    for delivery in held {
-        let settled = ack(delivery).await;
-        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
-    }
+    assert_acks_are_lost(held).await;
     Ok(())
 }
 
@@ -209,10 +206,7 @@ async fn dropping_a_source_leaves_no_thread() -> TestResult {
     let taken = take(&mut source, 5).await;
     drop(source);
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
-    for delivery in taken {
-        let settled = ack(delivery).await;
-        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
-    }
+    assert_acks_are_lost(taken).await;
     Ok(())
 }
 

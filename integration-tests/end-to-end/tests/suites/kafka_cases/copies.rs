@@ -12,13 +12,13 @@ use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, out
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::dead_letters::{DeadLetter, DeadLetterFilter, DeadLetters};
 use aftercommit_inbox::driver::dead_letters::Replayed;
-use aftercommit_kafka::{Compression, Config};
+use aftercommit_kafka::{Compression, Config, connect};
 use rand::Rng as _;
 use serde_json::{Value, json};
 use test_support::kafka::server::NODES;
 
-use super::fixture::{Setup, broker, start};
-use super::python_client::{self, named, read, send};
+use super::fixture::{Setup, start};
+use super::python_client::{self, named};
 use crate::support::TestResult;
 
 trials! { "copies":
@@ -34,7 +34,7 @@ async fn read_dead_letters(
     count: usize,
     replays: Option<&Database>,
 ) -> Result<Vec<(DeadLetter, Arc<Message>)>, aftercommit_core::BoxError> {
-    let dead_letters = DeadLetters::new(broker(config).await?, setup.subscription()).idle_timeout(TIMEOUT);
+    let dead_letters = DeadLetters::new(connect(config).await?, setup.subscription()).idle_timeout(TIMEOUT);
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = DeadLetterFilter::new().limit(count);
     let mut found = Vec::new();
@@ -80,11 +80,11 @@ async fn tombstone_survives_retry_dead_lettering_and_replay() -> TestResult {
     let (setup, database) = (setup.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
     let (handler, is_broken) = broken(&["gone"], "it fails");
     let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];
-    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::produce(&setup, &records).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     until_true("it is dead-lettered", TIMEOUT, || outcomes(&setup.consumer(), "parked") == 1).await;
     // Before the replay, which deletes it.
-    let found = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let found = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!((&found[0]["key"], &found[0]["value"]), (&json!("k"), &Value::Null));
     is_broken.store(false, Ordering::SeqCst);
@@ -95,7 +95,7 @@ async fn tombstone_survives_retry_dead_lettering_and_replay() -> TestResult {
     for (topic, copies) in
         [(setup.tier(Some("300ms")), 2), (setup.dead_letter_topic(), 0), (setup.tier(None), 1)]
     {
-        let found = python_client::run(&setup, vec![read(&topic)]).await?.remove(0);
+        let found = python_client::read_all(&setup, &topic).await?;
         assert_eq!(found.len(), copies, "{topic}: {found:?}");
         for copy in found {
             assert_eq!((&copy["key"], &copy["value"]), (&json!("k"), &Value::Null), "{topic}");
@@ -180,7 +180,7 @@ async fn message_that_fits_only_compressed_is_retried_and_dead_lettered() -> Tes
     let setup = Setup::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     let database = database().await?;
     let wide = || setup.config().with_max_message_size(6 << 20).expect("a size");
-    let publisher = broker(wide().with_compression(Compression::Gzip)).await?.publisher().await?;
+    let publisher = connect(wide().with_compression(Compression::Gzip)).await?.publisher().await?;
     let body = b"{\"order\": 17}".repeat(400_000);
     let message = Message::new(body.clone()).with_id("wide");
     publisher.publish(aftercommit_core::Outgoing::new(setup.to(), message)).await?;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, SettleError};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_kafka::connect;
 
-use super::fixture::{SHORT_SESSION, Setup, ack, broker, config_at, ids};
+use super::fixture::{SHORT_SESSION, Setup, ack, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
@@ -58,7 +59,7 @@ async fn publisher_recovers_from_metadata_without_brokers() -> TestResult {
     // Recovery must not depend on a publish reaching its deadline.
     let config = config_at(&proxy.bootstrap()).with_publish_deadline(TIMEOUT * 2)?;
     let publisher = until("a publisher", TIMEOUT, || async {
-        let opened = async { broker(config.clone()).await?.publisher().await };
+        let opened = async { connect(config.clone()).await?.publisher().await };
         opened.await.map_err(|error| error.to_string())
     })
     .await;

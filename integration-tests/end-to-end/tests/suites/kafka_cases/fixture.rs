@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use aftercommit_core::driver::chain;
 use aftercommit_core::{
-    BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, Source,
+    BoxError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, SettleError, Source,
     Subscription,
 };
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Killable, TestHandler, Tune};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Running;
-use aftercommit_kafka::Config;
+use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
-use test_servers::services::kafka::{Group, Lag, Operator};
+use test_servers::services::kafka::{Group, Operator};
 pub(crate) use test_support::broker::ack;
 use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 
@@ -63,14 +63,14 @@ impl Setup {
                 Err(_) => operator.create_topic(&name, partitions, settings),
             };
             server.operate(make).await.map_err(|error| error.to_string())?;
-            let observer = broker(with_long_timeouts(config_at(&server.bootstrap())))
+            let observer = connect(with_long_timeouts(config_at(&server.bootstrap())))
                 .await
                 .map_err(|error| error.to_string())?;
             // Also creates the dead-letter topic.
             observer.declare(&subscription).await.map_err(|error| error.to_string())
         })
         .await;
-        let observer = broker(with_long_timeouts(config_at(&server.bootstrap()))).await?;
+        let observer = connect(with_long_timeouts(config_at(&server.bootstrap()))).await?;
         let retry = RetryPolicy::new([Duration::from_millis(100); 2])?;
         Ok(Self { publisher: observer.publisher().await?, server, topic, retry })
     }
@@ -79,7 +79,7 @@ impl Setup {
     pub(crate) async fn with_tiers(mut self, delays: &[Duration]) -> Result<Self, BoxError> {
         self.retry = RetryPolicy::new(delays)?.with_max_local_delay(Duration::ZERO);
         let subscription = self.subscription().with_retry(self.retry.clone());
-        broker(self.config()).await?.declare(&subscription).await?;
+        connect(self.config()).await?.declare(&subscription).await?;
         Ok(self)
     }
 
@@ -92,7 +92,7 @@ impl Setup {
         Subscription::new(&*self.topic, &*self.topic).expect("valid names")
     }
 
-    pub(crate) fn group(&self) -> String {
+    fn group(&self) -> String {
         format!("{0}.{0}", self.topic)
     }
 
@@ -119,7 +119,7 @@ impl Setup {
     /// Opens a source, retrying because the timeouts in `config` may be short.
     pub(crate) async fn source(&self, config: Config) -> Result<Box<dyn Source>, BoxError> {
         let opened = until("a source", TIMEOUT, || async {
-            let opened = async { broker(config.clone()).await?.source(&self.subscription()).await };
+            let opened = async { connect(config.clone()).await?.source(&self.subscription()).await };
             match opened.await {
                 Err(error) if error.is_retryable() => Err(error.to_string()),
                 opened => Ok(opened),
@@ -173,20 +173,36 @@ impl Setup {
         Ok(())
     }
 
-    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, i64>, BoxError> {
-        let (group, topic) = (self.group(), self.topic.clone());
-        self.server.operate(move |operator| operator.committed(&group, &topic)).await
+    /// Runs `act` with the topic's name.
+    pub(crate) async fn operate<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&Operator, &str) -> test_servers::Result<T> + Send + 'static,
+    ) -> Result<T, BoxError> {
+        let topic = self.topic.clone();
+        self.server.operate(move |operator| act(operator, &topic)).await
     }
 
-    pub(crate) async fn lag(&self) -> Result<BTreeMap<i32, Lag>, BoxError> {
-        let (group, topic) = (self.group(), self.topic.clone());
-        self.server.operate(move |operator| operator.lag(&group, &topic)).await
+    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, i64>, BoxError> {
+        let group = self.group();
+        self.operate(move |operator, topic| operator.committed(&group, topic)).await
+    }
+
+    /// The offset that is committed for the first partition.
+    pub(crate) async fn first_committed(&self) -> Result<Option<i64>, String> {
+        Ok(self.committed().await.map_err(|error| error.to_string())?.get(&0).copied())
+    }
+
+    pub(crate) async fn describe_group(&self) -> Result<Option<Group>, String> {
+        let group = self.group();
+        self.server.operate(move |operator| operator.group(&group)).await.map_err(|error| error.to_string())
     }
 
     /// Waits until the group is at the end of every partition.
     pub(crate) async fn until_no_lag(&self) {
         until("lag 0", TIMEOUT, || async {
-            let lag = self.lag().await.map_err(|error| error.to_string())?;
+            let group = self.group();
+            let lag = self.operate(move |operator, topic| operator.lag(&group, topic)).await;
+            let lag = lag.map_err(|error| error.to_string())?;
             if lag.values().all(|lag| lag.offsets() == 0) { Ok(()) } else { Err(format!("{lag:?}")) }
         })
         .await;
@@ -210,9 +226,7 @@ impl Setup {
 
     async fn until_group(&self, what: &str, is_met: impl Fn(&Group) -> bool) {
         until(what, TIMEOUT, || async {
-            let group = self.group();
-            let group = self.server.operate(move |operator| operator.group(&group)).await;
-            match group.map_err(|error| error.to_string())? {
+            match self.describe_group().await? {
                 Some(group) if group.state == "Stable" && is_met(&group) => Ok(()),
                 group => Err(format!("{group:?}")),
             }
@@ -234,10 +248,6 @@ pub(crate) fn config_at(bootstrap: &str) -> Config {
         .expect("valid settings")
 }
 
-pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
-    aftercommit_kafka::connect(config).await
-}
-
 pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("m{number:03}")).collect()
 }
@@ -253,7 +263,7 @@ pub(crate) async fn start(
     // The timeouts in `config` may be too short for a busy broker, so retry.
     let started = until("a consumer", TIMEOUT, || async {
         let consumer = tune(handler.consumer(database).shutdown_timeout(TIMEOUT));
-        let started = async { consumer.start(broker(config.clone()).await?, subscription.clone()).await };
+        let started = async { consumer.start(connect(config.clone()).await?, subscription.clone()).await };
         match started.await {
             Err(error) if error.is_retryable() => Err(chain(&error)),
             started => Ok(started),
@@ -284,4 +294,12 @@ pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Deliver
         taken.extend(batch?);
     }
     Ok(taken)
+}
+
+/// Asserts that the acknowledgement of each delivery is lost.
+pub(crate) async fn assert_acks_are_lost(deliveries: Vec<Delivery>) {
+    for delivery in deliveries {
+        let settled = ack(delivery).await;
+        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
+    }
 }

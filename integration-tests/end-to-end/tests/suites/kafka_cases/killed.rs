@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::BoxError;
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq, until_true};
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, config_at, ids, start, start_killable};
@@ -35,21 +35,14 @@ async fn others_are_applied(setup: &Setup, database: &Database) -> TestResult {
     })
     .await;
     // Commits advance up to the unsettled message and no further.
-    until("the offset reaches the unsettled message", TIMEOUT, || async {
-        match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
-            Some(5) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .await;
+    until_eq("the offset reaches the unsettled message", TIMEOUT, || setup.first_committed(), Ok(Some(5)))
+        .await;
     Ok(())
 }
 
 async fn wait_for_empty_group(setup: &Setup) -> Result<(), BoxError> {
     until("the group is empty", TIMEOUT, || async {
-        let group = setup.group();
-        let group = setup.server.operate(move |operator| operator.group(&group)).await;
-        match group.map_err(|error| error.to_string())? {
+        match setup.describe_group().await? {
             Some(group) if !group.members.is_empty() => Err(format!("{group:?}")),
             _ => Ok(()),
         }
@@ -127,10 +120,9 @@ async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> TestResult 
     database.expect_one_effect_each(&others, TIMEOUT).await;
     shut_down(member).await?;
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
-    let dead_letters =
-        python_client::run(&setup, vec![python_client::read(&setup.dead_letter_topic())]).await?;
+    let dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     let values: Vec<_> =
-        dead_letters[0].iter().map(|dead_letter| dead_letter["value"].as_str().unwrap()).collect();
+        dead_letters.iter().map(|dead_letter| dead_letter["value"].as_str().unwrap()).collect();
     assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "found {values:?}");
     database.drop_schema().await;
     Ok(())

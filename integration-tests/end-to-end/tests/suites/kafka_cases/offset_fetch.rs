@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_kafka::Assignor;
+use aftercommit_kafka::{Assignor, connect};
 use test_support::broker::{ack_each, take};
 use test_support::kafka::server::with_long_timeouts;
 
-use super::fixture::{Setup, broker, config_at, ids};
+use super::fixture::{Setup, config_at, ids};
 use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
 use crate::support::TestResult;
 
@@ -40,7 +40,7 @@ async fn refused_lag_fetch() -> TestResult {
     let fault = FetchFault::with(Mode::NotCoordinator);
     let proxy = KafkaProxy::start(setup.server.listener()?, fault.clone()).await?;
     setup.send(0, ids(0..5)).await?;
-    let broker = broker(with_long_timeouts(config_at(&proxy.bootstrap()))).await?;
+    let broker = connect(with_long_timeouts(config_at(&proxy.bootstrap()))).await?;
     assert_eq!(broker.lag(&setup.subscription()).await?, Some(5));
     assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
     Ok(())
@@ -54,8 +54,7 @@ async fn lost_fetch(assignor: Assignor) -> TestResult {
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
     until_true("an offset fetch", TIMEOUT, || fault.requests.load(Ordering::SeqCst) > 0).await;
-    let topic = setup.topic.clone();
-    setup.server.operate(move |operator| operator.add_partitions(&topic, 3)).await?;
+    setup.operate(|operator, topic| operator.add_partitions(topic, 3)).await?;
     setup.until_assigned(3).await;
     proxy.cut.cancel();
     setup.send(2, ids(10..15)).await?;

@@ -30,7 +30,7 @@ async fn commits_pass_compaction_gaps() -> TestResult {
     let database = database().await?;
     let keyed =
         |number: usize| named(&format!("m{number:03}"), 0, Some(&format!("k{}", number % 7)), Some("v"));
-    python_client::run(&setup, vec![send(&setup.topic, &(0..40).map(keyed).collect::<Vec<_>>())]).await?;
+    python_client::produce(&setup, &(0..40).map(keyed).collect::<Vec<_>>()).await?;
     let mut next = 40;
     // Each further record rolls the active segment, so that it can be compacted.
     let left = until("gaps", TIMEOUT, || {

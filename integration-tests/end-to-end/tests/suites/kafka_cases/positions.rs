@@ -6,6 +6,7 @@ use aftercommit_core::{IdPolicy, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
+use aftercommit_kafka::connect;
 use futures_util::future::try_join_all;
 use tokio::process::Command;
 
@@ -57,7 +58,7 @@ async fn same_offsets_in_a_recreated_topic_have_new_ids() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     for round in 1..=2 {
-        let publisher = super::fixture::broker(setup.config()).await?.publisher().await?;
+        let publisher = connect(setup.config()).await?.publisher().await?;
         for _ in 0..5 {
             publisher.publish(aftercommit_core::Outgoing::new(setup.to(), Message::new("identical"))).await?;
         }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_end_to_end::test_consumer::id;
 use aftercommit_end_to_end::until::TIMEOUT;
+use aftercommit_kafka::connect;
 use test_support::broker::{take, take_one};
 use tokio::time::timeout;
 
-use super::fixture::{QUIET, Setup, ack, broker};
+use super::fixture::{QUIET, Setup, ack};
 use crate::support::TestResult;
 
 trials! { "prefetch":
@@ -21,7 +22,7 @@ const PREFETCH: u16 = 10;
 
 async fn narrow(setup: &Setup) -> Result<Box<dyn Source>, aftercommit_core::BoxError> {
     let config = setup.config().with_run_ahead(AHEAD)?;
-    Ok(broker(config).await?.source(&setup.subscription().with_prefetch(PREFETCH)?).await?)
+    Ok(connect(config).await?.source(&setup.subscription().with_prefetch(PREFETCH)?).await?)
 }
 
 async fn settle(deliveries: Vec<Delivery>) -> Result<Vec<Settled>, aftercommit_core::BoxError> {

@@ -1,7 +1,5 @@
 //! An independent client: Python's `confluent_kafka`.
 
-use std::process::Command;
-
 use aftercommit_core::BoxError;
 use aftercommit_end_to_end::foreign::run_steps;
 use serde_json::{Value, json};
@@ -31,6 +29,15 @@ pub(crate) fn read(topic: &str) -> Value {
 
 /// Runs the steps and returns the records of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let python = Command::new(test_servers::python::with_confluent_kafka()?);
-    run_steps(python, "kafka_steps.py", &setup.server.bootstrap(), steps).await
+    run_steps("kafka_steps.py", &setup.server.bootstrap(), steps).await
+}
+
+/// Returns every record of `topic`.
+pub(crate) async fn read_all(setup: &Setup, topic: &str) -> Result<Vec<Value>, BoxError> {
+    Ok(run(setup, vec![read(topic)]).await?.remove(0))
+}
+
+/// Sends these records to the setup's topic.
+pub(crate) async fn produce(setup: &Setup, records: &[Value]) -> Result<(), BoxError> {
+    run(setup, vec![send(&setup.topic, records)]).await.map(drop)
 }

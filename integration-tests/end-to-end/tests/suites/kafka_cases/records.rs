@@ -12,7 +12,7 @@ use test_support::kafka::server::NODES;
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start};
-use super::python_client::{self, named, read, record, send};
+use super::python_client::{self, named, record};
 use crate::support::TestResult;
 
 trials! { "records":
@@ -32,12 +32,12 @@ async fn overlong_ids_are_dead_lettered_untruncated() -> TestResult {
         [format!("{a}1"), format!("{a}2"), "b".repeat(300), "\u{1f980}".repeat(255), "c".repeat(10_000)];
     let whole = [a, "\u{1f980}".repeat(63)];
     let records = long.iter().chain(&whole).map(|id| named(id, 0, None, Some("v"))).collect::<Vec<_>>();
-    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::produce(&setup, &records).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     setup.until_no_lag().await;
     database.expect_one_effect_each(&whole, TIMEOUT).await;
     shut_down(member).await?;
-    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     let mut found: Vec<_> = dead_letters.iter().map(|dead_letter| header(dead_letter, "messageId")).collect();
     found.sort();
     let mut wanted: Vec<_> = long.iter().map(|id| Some(id.clone())).collect();
@@ -69,13 +69,13 @@ async fn missing_null_or_blank_ids_are_dead_lettered() -> TestResult {
         records.extend([record(0, None, Some("same"), headers), record(0, None, Some("same"), headers)]);
         records.push(named(&format!("m{number:03}"), 0, None, Some("same")));
     }
-    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::produce(&setup, &records).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     setup.until_no_lag().await;
     database.expect_one_effect_each(&ids(0..4), TIMEOUT).await;
     shut_down(member).await?;
     assert_eq!(outcomes(&setup.consumer(), "parked"), 8);
-    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     assert_eq!(dead_letters.len(), 8);
     for dead_letter in &dead_letters {
         assert!(header(dead_letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
@@ -150,8 +150,8 @@ async fn null_and_empty_keys_and_values_stay_distinct() -> TestResult {
     let records = |cases: &[(&str, Option<&str>, Option<&str>)]| {
         cases.iter().map(|(id, key, value)| named(id, 0, *key, *value)).collect::<Vec<_>>()
     };
-    python_client::run(&compacted, vec![send(&compacted.topic, &records(&cases))]).await?;
-    python_client::run(&plain, vec![send(&plain.topic, &records(&keyless))]).await?;
+    python_client::produce(&compacted, &records(&cases)).await?;
+    python_client::produce(&plain, &records(&keyless)).await?;
     let handler = TestHandler::new(|_| Step::Apply);
     for setup in [&compacted, &plain] {
         let member = start(setup, setup.config(), &database, &handler, |consumer| consumer).await?;
@@ -178,25 +178,24 @@ async fn tombstone_survives_dead_lettering_and_manual_replay() -> TestResult {
                 if id == "gone" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
             },
         );
-    let records = vec![named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
-    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
+    python_client::produce(&setup, &records).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     until_true("it is dead-lettered", TIMEOUT, || outcomes(&setup.consumer(), "parked") == 1).await;
     setup.until_no_lag().await;
     assert_eq!(handler.calls("gone"), 3);
-    let dead_letter =
-        python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0).remove(0);
+    let dead_letter = python_client::read_all(&setup, &setup.dead_letter_topic()).await?.remove(0);
     assert_eq!((&dead_letter["key"], &dead_letter["value"]), (&json!("k"), &Value::Null));
     assert_eq!(header(&dead_letter, "messageId").as_deref(), Some("gone"));
     // A manual replay: the unchanged dead letter goes to its source topic.
     broken.store(false, Ordering::SeqCst);
     let replay =
         json!({"key": dead_letter["key"], "value": dead_letter["value"], "headers": dead_letter["headers"]});
-    python_client::run(&setup, vec![send(&setup.topic, &[replay])]).await?;
+    python_client::produce(&setup, &[replay]).await?;
     database.expect_one_effect_each(&["next", "gone"].map(str::to_owned), TIMEOUT).await;
     setup.until_no_lag().await;
     shut_down(member).await?;
-    let log = python_client::run(&setup, vec![read(&setup.topic)]).await?.remove(0);
+    let log = python_client::read_all(&setup, &setup.topic).await?;
     let last = log.last().unwrap();
     assert_eq!((&last["key"], &last["value"]), (&json!("k"), &Value::Null));
     let handled = handler.seen().into_iter().rfind(|message| id(message) == "gone").unwrap();

@@ -59,8 +59,7 @@ async fn member_stays_while_its_handler_exceeds_the_poll_interval() -> TestResul
     setup.until_members(1).await;
     // The member must stay in the group and healthy throughout.
     until("the slow message is applied", TIMEOUT, || async {
-        let group = setup.group();
-        let group = setup.server.operate(move |operator| operator.group(&group)).await.unwrap().unwrap();
+        let group = setup.describe_group().await.unwrap().unwrap();
         assert!(group.state == "Stable" && group.members.len() == 1, "{group:?}");
         let reasons = member.health().not_ready();
         // On a busy machine the database may be slow.

@@ -1,15 +1,15 @@
 //! Topic changes and broker outages under a running consumer.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{Broker, BrokerError, Settled};
+use aftercommit_core::{BrokerError, Settled};
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, shut_down};
-use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
-use aftercommit_kafka::Config;
+use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq, until_true};
+use aftercommit_kafka::{Config, connect};
 use test_support::broker::{ack_confirmed, take};
+use test_support::kafka::server::ProxiedRoute;
 
-use super::fixture::{SHORT_SESSION, Setup, ack, broker, ids, proxied_config, start, take_all};
+use super::fixture::{SHORT_SESSION, Setup, ack, ids, proxied_config, start, take_all};
 use super::python_client;
 use crate::support::TestResult;
 
@@ -17,10 +17,10 @@ trials! { "topics":
     shorter_topic_recreated_between_runs_is_read_from_its_start = recreated_between_runs(4),
     longer_topic_recreated_between_runs_is_read_from_its_start = recreated_between_runs(30),
     topic_recreated_under_a_consumer_is_read_from_its_start,
-    shorter_topic_recreated_unnoticed_is_read_from_its_start,
-    longer_topic_recreated_unnoticed_is_read_from_its_start,
-    messages_deleted_below_the_committed_offset_are_not_missed,
-    messages_deleted_above_the_committed_offset_are_skipped,
+    shorter_topic_recreated_unnoticed_is_read_from_its_start = recreated_unnoticed(4),
+    longer_topic_recreated_unnoticed_is_read_from_its_start = recreated_unnoticed(30),
+    messages_deleted_below_the_committed_offset_are_not_missed = deleted(3, 5..20),
+    messages_deleted_above_the_committed_offset_are_skipped = deleted(12, 12..20),
     added_partition_is_read_from_its_start,
     unavailable_broker_at_startup_is_reported_as_unreachable,
     unresponsive_broker_at_startup_is_reported_as_unreachable,
@@ -29,20 +29,24 @@ trials! { "topics":
 }
 
 pub(super) async fn recreate(setup: &Setup) -> TestResult {
-    let topic = setup.topic.clone();
-    setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    setup.operate(|operator, topic| operator.delete_topic(topic)).await?;
     create(setup).await
 }
 
 async fn create(setup: &Setup) -> TestResult {
     // The old topic's deletion may still be in progress.
     until("the topic is recreated", TIMEOUT, || async {
-        let topic = setup.topic.clone();
-        let created = setup.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
+        let created = setup.operate(|operator, topic| operator.create_topic(topic, 1, &[])).await;
         created.map_err(|error| error.to_string())
     })
     .await;
     Ok(())
+}
+
+async fn send_with_python(setup: &Setup, partition: i32, ids: &[String]) -> TestResult {
+    let records: Vec<_> =
+        ids.iter().map(|id| python_client::named(id, partition, None, Some("new"))).collect();
+    python_client::produce(setup, &records).await
 }
 
 /// Deleting a topic also deletes its committed offsets.
@@ -54,13 +58,7 @@ async fn recreated_between_runs(messages: usize) -> TestResult {
     source.close().await?;
     assert_eq!(setup.committed().await?[&0], 10);
     recreate(&setup).await?;
-    until("the broker deletes the offset", TIMEOUT, || async {
-        match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
-            None => Ok(()),
-            known => Err(format!("{known:?}")),
-        }
-    })
-    .await;
+    until_eq("the broker deletes the offset", TIMEOUT, || setup.first_committed(), Ok(None)).await;
     setup.send(0, ids(100..100 + messages)).await?;
     let mut source = setup.source(setup.config()).await?;
     let found = take(&mut source, messages).await;
@@ -80,8 +78,7 @@ async fn topic_recreated_under_a_consumer_is_read_from_its_start() -> TestResult
     setup.send(0, ids(0..10)).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     database.expect_one_effect_each(&ids(0..10), TIMEOUT).await;
-    let topic = setup.topic.clone();
-    setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
+    setup.operate(|operator, topic| operator.delete_topic(topic)).await?;
     let health = member.health();
     until_true("health reports the missing topic", TIMEOUT, || {
         health.not_ready().iter().any(|issue| issue.part == "source")
@@ -100,19 +97,10 @@ async fn topic_recreated_under_a_consumer_is_read_from_its_start() -> TestResult
     Ok(())
 }
 
-/// The topic is recreated before the next metadata refresh, and the consumer's position is beyond its end.
-async fn shorter_topic_recreated_unnoticed_is_read_from_its_start() -> TestResult {
-    let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..104)).collect();
-    recreated_unnoticed(4, &all).await
-}
-
-/// Its old position is valid in the new topic, so only the topic id tells them apart.
-async fn longer_topic_recreated_unnoticed_is_read_from_its_start() -> TestResult {
-    let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
-    recreated_unnoticed(30, &all).await
-}
-
-async fn recreated_unnoticed(messages: usize, wanted: &[String]) -> TestResult {
+/// The topic is recreated before the next metadata refresh. The consumer's position is beyond the end of a shorter topic.
+/// It is valid in a longer one, so only the topic id tells them apart.
+async fn recreated_unnoticed(messages: usize) -> TestResult {
+    let wanted: Vec<_> = ids(0..10).into_iter().chain(ids(100..100 + messages)).collect();
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..10)).await?;
@@ -122,35 +110,15 @@ async fn recreated_unnoticed(messages: usize, wanted: &[String]) -> TestResult {
     setup.until_no_lag().await;
     recreate(&setup).await?;
     // One request, so that the consumer first sees the new topic at its full length.
-    let records = ids(100..100 + messages)
-        .iter()
-        .map(|id| python_client::named(id, 0, None, Some("new")))
-        .collect::<Vec<_>>();
-    python_client::run(&setup, vec![python_client::send(&setup.topic, &records)]).await?;
-    until("the expected messages are applied", TIMEOUT, || async {
-        let effects = database.effects().await;
-        assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
-        match wanted.iter().find(|id| !effects.contains_key(*id)) {
-            None => Ok(()),
-            Some(missing) => Err(format!("{missing} is missing")),
-        }
-    })
-    .await;
+    send_with_python(&setup, 0, &ids(100..100 + messages)).await?;
+    database.expect_one_effect_each(&wanted, TIMEOUT).await;
     setup.until_no_lag().await;
     shut_down(member).await?;
     database.drop_schema().await;
     Ok(())
 }
 
-async fn messages_deleted_below_the_committed_offset_are_not_missed() -> TestResult {
-    deleted(3, 5..20).await
-}
-
 /// Records deleted by retention or an operator are skipped, and delivery resumes at the earliest remaining one.
-async fn messages_deleted_above_the_committed_offset_are_skipped() -> TestResult {
-    deleted(12, 12..20).await
-}
-
 async fn deleted(before: i64, left: std::ops::Range<usize>) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..20)).await?;
@@ -159,8 +127,7 @@ async fn deleted(before: i64, left: std::ops::Range<usize>) -> TestResult {
         assert_eq!(ack(delivery).await?, Settled::Confirmed);
     }
     source.close().await?;
-    let topic = setup.topic.clone();
-    setup.server.operate(move |operator| operator.delete_records(&topic, 0, before)).await?;
+    setup.operate(move |operator, topic| operator.delete_records(topic, 0, before)).await?;
     let mut source = setup.source(setup.config()).await?;
     let found = take(&mut source, left.len()).await;
     assert_eq!(found.iter().map(|found| id(&found.message)).collect::<Vec<_>>(), ids(left));
@@ -176,12 +143,9 @@ async fn added_partition_is_read_from_its_start() -> TestResult {
     setup.send(0, ids(0..5)).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     database.expect_one_effect_each(&ids(0..5), TIMEOUT).await;
-    let topic = setup.topic.clone();
-    setup.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
+    setup.operate(|operator, topic| operator.add_partitions(topic, 2)).await?;
     // Uses another client, because this publisher may not know the new partition yet.
-    let records =
-        ids(5..10).iter().map(|id| python_client::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
-    python_client::run(&setup, vec![python_client::send(&setup.topic, &records)]).await?;
+    send_with_python(&setup, 1, &ids(5..10)).await?;
     database.expect_one_effect_each(&ids(0..10), TIMEOUT).await;
     setup.until_no_lag().await;
     shut_down(member).await?;
@@ -193,25 +157,25 @@ async fn added_partition_is_read_from_its_start() -> TestResult {
 /// Two request timeouts, with a margin for a busy machine.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// Retries, because a busy machine may exceed the short request timeout.
-async fn connected(config: &Config) -> Arc<dyn Broker> {
-    until("a connection", TIMEOUT, || async {
-        broker(config.clone()).await.map_err(|error| error.to_string())
+async fn assert_unreachable_after(setup: &Setup, config: Config, outage: impl FnOnce()) {
+    // Retries, because a busy machine may exceed the short request timeout.
+    let known = until("a connection", TIMEOUT, || async {
+        connect(config.clone()).await.map_err(|error| error.to_string())
     })
-    .await
+    .await;
+    outage();
+    let begun = Instant::now();
+    let connected = connect(config).await;
+    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
+    let source = known.source(&setup.subscription()).await;
+    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
+    assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
 }
 
 async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
     let route = setup.server.route()?;
-    let known = connected(&proxied_config(&route)).await;
-    route.disconnect();
-    let begun = Instant::now();
-    let connected = aftercommit_kafka::connect(proxied_config(&route)).await;
-    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
-    let source = known.source(&setup.subscription()).await;
-    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
-    assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
+    assert_unreachable_after(&setup, proxied_config(&route), || route.disconnect()).await;
     Ok(())
 }
 
@@ -219,14 +183,7 @@ async fn unresponsive_broker_at_startup_is_reported_as_unreachable() -> TestResu
     let setup = Setup::new(1).await?;
     let route = setup.server.route()?;
     let config = proxied_config(&route).with_request_timeout(Duration::from_secs(2))?;
-    let known = connected(&config).await;
-    route.proxy().blackhole();
-    let begun = Instant::now();
-    let connected = aftercommit_kafka::connect(config).await;
-    assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
-    let source = known.source(&setup.subscription()).await;
-    assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
-    assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
+    assert_unreachable_after(&setup, config, || route.proxy().blackhole()).await;
     route.proxy().end_blackhole();
     Ok(())
 }
@@ -247,10 +204,7 @@ async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestR
 }
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
-async fn outage(
-    begin: fn(&test_support::kafka::server::ProxiedRoute),
-    recover: fn(&test_support::kafka::server::ProxiedRoute) -> TestResult,
-) -> TestResult {
+async fn outage(begin: fn(&ProxiedRoute), recover: fn(&ProxiedRoute) -> TestResult) -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
     let route = setup.server.route()?;
     let handler =

@@ -1,14 +1,12 @@
 //! Publishes, inspects and moves messages with a Python client.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 
 use aftercommit_end_to_end::foreign::Script;
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::until::TIMEOUT;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use test_servers::python;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -54,14 +52,8 @@ impl Operator {
     }
 
     async fn run(&self, step: &[&str]) -> Observed {
-        let (name, python) = match self.product {
-            Product::Kafka => ("kafka", python::with_confluent_kafka().map(Command::new)),
-            Product::Pulsar => ("pulsar", python::with_pulsar_client()),
-            _ => ("rabbitmq", python::with_pika().map(Command::new)),
-        };
-        let python = python.unwrap_or_else(|error| panic!("{error}"));
         let url = self.product.url(&self.source);
-        let script = Script::start_with(python, "shovel.py", &[&[name, &url], step].concat());
+        let script = Script::start("shovel.py", &[&[self.product.name(), &url], step].concat());
         let output = script.finish(TIMEOUT).await;
         let mut seen: Observed = serde_json::from_str(output.last().expect("a response")).expect("a message");
         // The RabbitMQ publisher's nonce only correlates returns and differs for each copy.

@@ -5,7 +5,7 @@ use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_pulsar::SubscriptionType;
 
 use super::fixture::{BACKOFF, Setup, id_of, start};
-use super::python_client::{self, body, property, read};
+use super::python_client::{self, body, property};
 use crate::support::TestResult;
 
 trials! { "failing":
@@ -36,7 +36,7 @@ async fn is_dead_lettered(kind: SubscriptionType) -> TestResult {
         // Jitter shortens the delay by up to 10%.
         assert!(pair[1] - pair[0] >= BACKOFF * 9 / 10, "retry after {:?}", pair[1] - pair[0]);
     }
-    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     let found: Vec<_> = dead_letters
         .iter()
         .map(|dead_letter| (body(dead_letter), property(dead_letter, "messageId")))

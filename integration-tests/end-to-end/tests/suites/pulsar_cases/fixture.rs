@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{BoxError, Broker, Destination, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_core::{BoxError, Destination, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Killable, TestHandler, Tune};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Running;
-use aftercommit_pulsar::Config;
+use aftercommit_pulsar::{Config, connect};
 use futures_util::future::try_join_all;
 use test_servers::services::pulsar::{Backlog, Operator};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, route_url, with_long_timeouts};
@@ -37,7 +37,7 @@ impl Setup {
         let setup = Self { server, topic, retry: RetryPolicy::new([BACKOFF; 2])? };
         setup.operate(move |operator, topic| operator.create_topic(topic, partitions)).await?;
         // Creates the subscription and the dead-letter topic.
-        broker(setup.config()).await?.declare(&setup.subscription()).await?;
+        connect(setup.config()).await?.declare(&setup.subscription()).await?;
         Ok(setup)
     }
 
@@ -50,7 +50,7 @@ impl Setup {
     /// Sends every retry through the retry topic.
     pub(crate) async fn with_tier(mut self) -> Result<Self, BoxError> {
         self.retry = self.retry.with_max_local_delay(Duration::ZERO);
-        broker(self.config()).await?.declare(&self.subscription()).await?;
+        connect(self.config()).await?.declare(&self.subscription()).await?;
         Ok(self)
     }
 
@@ -82,7 +82,7 @@ impl Setup {
 
     /// Publishes `each` messages per key in order, with `KEY-NUMBER` as id and body. Retries on retryable errors.
     pub(crate) async fn send_by_key(&self, keys: usize, each: usize) -> Result<(), BoxError> {
-        let publisher = broker(self.config()).await?.publisher().await?;
+        let publisher = connect(self.config()).await?.publisher().await?;
         let to = Destination::new(&self.topic);
         let sending = (0..keys).map(|key| {
             let (publisher, to) = (&publisher, &to);
@@ -108,7 +108,7 @@ impl Setup {
 
     /// Republishes the first message to each partition.
     pub(crate) async fn repeat_first(&self, partitions: u32) -> Result<(), BoxError> {
-        let publisher = broker(self.config()).await?.publisher().await?;
+        let publisher = connect(self.config()).await?.publisher().await?;
         for partition in 0..partitions {
             let to = Destination::new(&self.topic).with_routing_key(partition.to_string());
             let id = id_of(0, 0);
@@ -152,10 +152,6 @@ fn config_at(url: &str) -> Config {
         .expect("valid settings")
 }
 
-pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BoxError> {
-    Ok(aftercommit_pulsar::connect(config).await?)
-}
-
 pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("m{number:04}")).collect()
 }
@@ -168,7 +164,7 @@ pub(crate) async fn start(
     tune: Tune,
 ) -> Result<Running, BoxError> {
     let consumer = handler.consumer(database).shutdown_timeout(Duration::from_secs(60));
-    Ok(tune(consumer).start(broker(config).await?, setup.subscription()).await?)
+    Ok(tune(consumer).start(connect(config).await?, setup.subscription()).await?)
 }
 
 /// Starts a consumer behind its own proxy.

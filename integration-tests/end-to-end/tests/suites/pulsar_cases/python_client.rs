@@ -32,8 +32,9 @@ pub(crate) fn send_chunks(topic: &str, messages: &[Value]) -> Value {
     json!({"do": "send", "topic": topic, "chunked": true, "messages": messages})
 }
 
-pub(crate) fn read(topic: &str) -> Value {
-    json!({"do": "read", "topic": topic})
+/// Returns every message of `topic`.
+pub(crate) async fn read_all(setup: &Setup, topic: &str) -> Result<Vec<Value>, BoxError> {
+    Ok(run(setup, vec![json!({"do": "read", "topic": topic})]).await?.remove(0))
 }
 
 pub(crate) fn body(read: &Value) -> Vec<u8> {
@@ -46,6 +47,6 @@ pub(crate) fn property<'a>(read: &'a Value, name: &str) -> Option<&'a str> {
 
 /// Runs the steps and returns the messages of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let (python, url) = (test_servers::python::with_pulsar_client()?, setup.server.url());
-    run_steps(python, "pulsar_steps.py", url.split('?').next().unwrap_or(&url), steps).await
+    let url = setup.server.url();
+    run_steps("pulsar_steps.py", url.split('?').next().unwrap_or(&url), steps).await
 }

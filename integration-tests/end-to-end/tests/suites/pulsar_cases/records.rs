@@ -6,12 +6,13 @@ use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
 use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
+use aftercommit_pulsar::connect;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
 use sqlx::postgres::PgConnection;
 
-use super::fixture::{Setup, broker, ids, start};
-use super::python_client::{self, body, message, named, property, read, send, send_batches};
+use super::fixture::{Setup, ids, start};
+use super::python_client::{self, body, message, named, property, send, send_batches};
 use crate::support::TestResult;
 
 trials! { "records":
@@ -39,7 +40,7 @@ async fn missing_or_blank_ids_are_each_dead_lettered() -> TestResult {
     database.expect_one_effect_each(&ids(0..3), TIMEOUT).await;
     shut_down(member).await?;
     assert_eq!((outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "duplicate")), (12, 3));
-    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     assert_eq!(dead_letters.len(), 12);
     for dead_letter in &dead_letters {
         assert_eq!(body(dead_letter), b"same");
@@ -99,7 +100,7 @@ async fn undecodable_messages_are_dead_lettered_byte_for_byte() -> TestResult {
     setup.until_entries(1).await;
     Metrics::install();
     let consumer = Consumer::new(database.inbox(), reading());
-    let member = consumer.start(broker(setup.config()).await?, setup.subscription()).await?;
+    let member = consumer.start(connect(setup.config()).await?, setup.subscription()).await?;
     setup.until_no_backlog().await;
     database.expect_one_effect_each(&ids(0..6), TIMEOUT).await;
     shut_down(member).await?;
@@ -108,8 +109,7 @@ async fn undecodable_messages_are_dead_lettered_byte_for_byte() -> TestResult {
         (8, 0),
         "poison messages must not be retried"
     );
-    let mut dead_letters =
-        python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let mut dead_letters = python_client::read_all(&setup, &setup.dead_letter_topic()).await?;
     dead_letters.sort_by_key(|dead_letter| property(dead_letter, "messageId").map(str::to_owned));
     assert_eq!(dead_letters.len(), bad.len());
     for (dead_letter, (sent, _, _, reason)) in dead_letters.iter().zip(bad) {

@@ -71,6 +71,13 @@ impl Batches {
         })
     }
 
+    /// A topic with one batch, for a subscription with failures in the database.
+    async fn sent(bodies: &str, has_ids: bool) -> Result<Self, BoxError> {
+        let batches = Self::new("", Subscription::failures_in_database).await?;
+        batches.send(bodies, has_ids).await;
+        Ok(batches)
+    }
+
     /// Each character is the body of a member.
     async fn send(&self, bodies: &str, has_ids: bool) {
         let members = Vec::from_iter((0..bodies.len()).map(|index| (&bodies[index..=index], &[][..])));
@@ -99,16 +106,28 @@ impl Batches {
         Ok(self.consumer().start(Arc::clone(&self.broker), self.subscription.clone()).await?)
     }
 
-    /// Returns a proxy, and a broker whose messages and acknowledgements pass through it.
-    async fn proxied(&self) -> Result<(Proxy, Arc<dyn Broker>), BoxError> {
-        let address = self.url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
-        let proxy = Proxy::start(address.parse()?)?;
-        let url = format!("rocketmq://{}?invisible_time=10000&accept_start_position=true", proxy.addr());
-        Ok((proxy, products::connect(&url).await?))
+    /// Starts a consumer whose messages and acknowledgements pass through the returned proxy. A kill cuts its connections.
+    async fn start_killable(&self) -> Result<(Arc<Proxy>, Killable), BoxError> {
+        let proxy = Arc::new(super::proxy()?);
+        let broker = super::connect_through(&proxy).await?;
+        let consumer = self.consumer();
+        let subscription = self.subscription.clone();
+        let start = async move { Ok(consumer.start(broker, subscription).await?) };
+        Ok((Arc::clone(&proxy), Killable::start(start, move || proxy.cut()).await?))
     }
 
     fn count(&self, outcome: &str) -> u64 {
         outcomes(self.subscription.consumer.as_str(), outcome)
+    }
+
+    /// How many messages were applied, dead-lettered and skipped as duplicates.
+    fn counts(&self) -> [u64; 3] {
+        ["applied", "parked", "duplicate"].map(|outcome| self.count(outcome))
+    }
+
+    async fn until_outcomes(&self, members: u64) {
+        until_true("an outcome for each member", TIMEOUT, || self.counts().iter().sum::<u64>() >= members)
+            .await;
     }
 
     /// While no handler has a permit, a received message is in flight or a dead letter.
@@ -128,9 +147,8 @@ impl Batches {
     async fn loses_none(self, members: u64) -> TestResult {
         self.permits.add_permits(PLENTY);
         let running = self.start().await?;
-        let counts = || ["applied", "parked", "duplicate"].map(|outcome| self.count(outcome));
-        until_true("an outcome for each member", TIMEOUT, || counts().iter().sum::<u64>() >= members).await;
-        let [applied, dead, skipped] = counts();
+        self.until_outcomes(members).await;
+        let [applied, dead, skipped] = self.counts();
         assert_eq!((applied + dead, skipped), (members, 0));
         assert!(dead > 0, "no member was ambiguous");
 
@@ -144,7 +162,7 @@ impl Batches {
         assert_eq!(summary.replayed, dead);
         until_true("the replayed members", TIMEOUT, || self.count("applied") >= members).await;
         shut_down(running).await?;
-        assert_eq!(counts(), [members, dead, 0]);
+        assert_eq!(self.counts(), [members, dead, 0]);
         self.database.drop_schema().await;
         Ok(())
     }
@@ -187,12 +205,8 @@ async fn restart_of_an_orderly_group_loses_no_identical_member() -> TestResult {
 
 /// The only redelivery looks like that of the first member, and the second has no inbox record.
 async fn crash_after_the_first_commit_loses_no_identical_member() -> TestResult {
-    let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send("aa", true).await;
-    let ((proxy, broker), consumer, subscription) =
-        (batches.proxied().await?, batches.consumer(), batches.subscription.clone());
-    let start = async move { Ok(consumer.start(broker, subscription).await?) };
-    let instance = Killable::start(start, move || proxy.cut()).await?;
+    let batches = Batches::sent("aa", true).await?;
+    let (_, instance) = batches.start_killable().await?;
     batches.permits.add_permits(1);
     batches.until_called(2).await;
     let name = batches.subscription.consumer.as_str();
@@ -205,8 +219,7 @@ async fn crash_after_the_first_commit_loses_no_identical_member() -> TestResult 
 
 /// As when a poll returns to a source that is closing.
 async fn identical_members_that_reached_no_consumer_are_not_skipped() -> TestResult {
-    let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send("aaa", false).await;
+    let batches = Batches::sent("aaa", false).await?;
     let mut source = batches.broker.source(&batches.subscription).await?;
     drop(source.recv(3).await?);
     source.close().await?;
@@ -216,8 +229,7 @@ async fn identical_members_that_reached_no_consumer_are_not_skipped() -> TestRes
 /// The first instance has room for two members, and the second receives the rest.
 async fn identical_members_that_are_divided_between_instances_are_not_skipped() -> TestResult {
     for (bodies, has_ids) in [("aaaa", true), ("aaa", true), ("abac", true), ("aba", false)] {
-        let batches = Batches::new("", Subscription::failures_in_database).await?;
-        batches.send(bodies, has_ids).await;
+        let batches = Batches::sent(bodies, has_ids).await?;
         let small = batches.subscription.clone().with_prefetch(2)?;
         let first = batches.consumer().start(Arc::clone(&batches.broker), small).await?;
         batches.until_called(1).await;
@@ -228,8 +240,7 @@ async fn identical_members_that_are_divided_between_instances_are_not_skipped() 
             until_true("the dead letter", TIMEOUT, || batches.count("parked") > 0).await;
         }
         batches.permits.add_permits(PLENTY);
-        let outcomes = || ["applied", "parked", "duplicate"].map(|outcome| batches.count(outcome));
-        until_true("an outcome for each member", TIMEOUT, || outcomes().iter().sum::<u64>() >= members).await;
+        batches.until_outcomes(members).await;
         tokio::try_join!(shut_down(first), shut_down(second))?;
         batches.loses_none(members).await?;
     }
@@ -247,10 +258,7 @@ async fn redeliver(query: &str) -> TestResult {
     for (bodies, has_ids) in [("abc", false), ("a", true), ("abc", true)] {
         batches.send(bodies, has_ids).await;
     }
-    let ((proxy, broker), consumer, subscription) =
-        (batches.proxied().await?, batches.consumer(), batches.subscription.clone());
-    let instance =
-        Killable::start(async move { Ok(consumer.start(broker, subscription).await?) }, || {}).await?;
+    let (proxy, instance) = batches.start_killable().await?;
     batches.until_received(7).await;
     proxy.refuse();
     proxy.cut();
@@ -262,7 +270,7 @@ async fn redeliver(query: &str) -> TestResult {
     until_true("the redeliveries", TIMEOUT, || batches.count("duplicate") + batches.count("parked") >= 7)
         .await;
     shut_down(running).await?;
-    assert_eq!(["applied", "parked", "duplicate"].map(|outcome| batches.count(outcome)), [7, 0, 7]);
+    assert_eq!(batches.counts(), [7, 0, 7]);
     batches.database.drop_schema().await;
     Ok(())
 }
@@ -281,10 +289,9 @@ async fn resent_and_reread_batches_are_duplicates() -> TestResult {
             send_batch(&batches.url, &batches.subscription.source, 0, false, &[("a", &id), ("b", &id)]).await;
         }
         let running = batches.consumer().start(Arc::clone(broker), batches.subscription.clone()).await?;
-        let outcomes = || ["applied", "parked", "duplicate"].map(|outcome| batches.count(outcome));
-        until_true("an outcome for each member", TIMEOUT, || outcomes().iter().sum::<u64>() >= handled).await;
+        batches.until_outcomes(handled).await;
         shut_down(running).await?;
-        assert_eq!(outcomes(), [2, 0, handled - 2]);
+        assert_eq!(batches.counts(), [2, 0, handled - 2]);
     }
     batches.database.drop_schema().await;
     Ok(())
@@ -310,8 +317,7 @@ async fn part_that_no_instance_recorded_is_not_taken_for_an_applied_one() -> Tes
 }
 
 async fn lose_first_half(bodies: &str, has_ids: bool) -> TestResult {
-    let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send(bodies, has_ids).await;
+    let batches = Batches::sent(bodies, has_ids).await?;
     let half = bodies.len() / 2;
     let mut source =
         batches.broker.source(&batches.subscription.clone().with_prefetch(half.try_into()?)?).await?;
@@ -327,8 +333,7 @@ async fn lose_first_half(bodies: &str, has_ids: bool) -> TestResult {
 
 /// Nothing is acknowledged yet when the redelivery arrives.
 async fn member_that_is_redelivered_while_its_identical_one_is_handled_is_not_skipped() -> TestResult {
-    let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send("aa", false).await;
+    let batches = Batches::sent("aa", false).await?;
     let mut source = batches.broker.source(&batches.subscription.clone().with_prefetch(1)?).await?;
     let part = source.recv(1).await?;
     let running = batches.start().await?;
@@ -344,8 +349,7 @@ async fn member_that_is_redelivered_while_its_identical_one_is_handled_is_not_sk
 }
 
 async fn unrecorded_members_that_are_redelivered_to_different_instances_are_not_skipped() -> TestResult {
-    let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send("aa", false).await;
+    let batches = Batches::sent("aa", false).await?;
     let mut source = batches.broker.source(&batches.subscription).await?;
     drop(source.recv(2).await?);
     source.close().await?;
