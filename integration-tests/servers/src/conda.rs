@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::error::{Context, Error, Result};
+use crate::files::remove;
 use crate::process::run;
-use crate::programs::{lock, on_path, programs, remove};
+use crate::programs::{lock, on_path, programs};
 use crate::wait::Progress;
 
 /// The current major versions of the servers.

@@ -20,6 +20,7 @@
 pub mod browser;
 pub mod conda;
 mod error;
+mod files;
 pub mod node;
 pub mod ports;
 mod process;

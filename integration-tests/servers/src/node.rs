@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::error::{Context, Error, Result};
-use crate::programs::{build, lock, programs};
+use crate::programs::{build_once, programs};
 
 /// Returns a `node_modules` folder with the dependencies of a `package.json`. The first call installs them with npm.
 ///
@@ -18,10 +18,7 @@ pub fn modules(manifest: &Path) -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     text.hash(&mut hasher);
     let folder = programs()?.join(format!("node-{:x}", hasher.finish()));
-    let _lock = (!folder.exists()).then(lock).transpose()?;
-    if !folder.exists() {
-        build(&folder, |unfinished| install(unfinished, &text))?;
-    }
+    build_once(&folder, |unfinished| install(unfinished, &text))?;
     Ok(folder.join("node_modules"))
 }
 

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context, Error, Result};
+use crate::files::{create_folder, lock_folder, remove};
 
 /// `AFTERCOMMIT_PROGRAMS_DIR`, or a folder per user under `/var/tmp`: it outlives the servers' data.
 pub(crate) fn programs() -> Result<PathBuf> {
@@ -45,11 +46,14 @@ pub(crate) fn version_in(directory: &Path, name: &str) -> Result<String> {
 
 pub(crate) fn lock() -> Result<File> {
     let programs = programs()?;
-    fs::create_dir_all(&programs).with_context(|| format!("creating {}", programs.display()))?;
-    let file = programs.join("lock");
-    let lock = File::create(&file).with_context(|| format!("creating {}", file.display()))?;
-    lock.lock().with_context(|| format!("locking {}", file.display()))?;
-    Ok(lock)
+    create_folder(&programs)?;
+    lock_folder(&programs)
+}
+
+/// Like [`build`], unless the folder exists or another process builds it meanwhile.
+pub(crate) fn build_once(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    let _lock = (!folder.exists()).then(lock).transpose()?;
+    if folder.exists() { Ok(()) } else { build(folder, fill) }
 }
 
 /// Builds a folder under a temporary name, so that an interrupted run never looks complete.
@@ -60,11 +64,4 @@ pub(crate) fn build(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Re
     fill(&unfinished)?;
     remove(folder)?;
     fs::rename(&unfinished, folder).with_context(|| format!("renaming {}", unfinished.display()))
-}
-
-pub(crate) fn remove(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).with_context(|| format!("removing {}", folder.display()))?;
-    }
-    Ok(())
 }

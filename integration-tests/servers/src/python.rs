@@ -5,28 +5,19 @@ use std::process::Command;
 
 use crate::error::{Error, Result};
 use crate::process::run;
-use crate::programs::{build, lock, programs};
+use crate::programs::{build_once, programs};
 
 /// The version that the project's scripts need. It is 3.14 because pulsar-client has no build for 3.15.
 const VERSION: &str = include_str!("../../../.python-version").trim_ascii();
 
 const CLIENTS: &str = include_str!("../../foreign/requirements.txt");
 
-/// A Python interpreter that can `import pika`.
-///
-/// # Errors
-///
-/// As [`with_packages`].
-pub fn with_pika() -> Result<PathBuf> {
-    with_clients()
-}
-
-/// Like [`with_pika`], for `confluent_kafka`.
+/// Like [`with_clients`], for `confluent_kafka`.
 pub fn with_confluent_kafka() -> Result<PathBuf> {
     with_clients()
 }
 
-/// Like [`with_pika`], for `pulsar`.
+/// Like [`with_clients`], for `pulsar`.
 pub fn with_pulsar_client() -> Result<Command> {
     with_clients().map(Command::new)
 }
@@ -53,11 +44,10 @@ pub fn with_packages(packages: &[&str]) -> Result<Command> {
 fn environment(packages: &[&str]) -> Result<PathBuf> {
     let name = format!("python-{VERSION}-{}", packages.join("-"));
     let folder = programs()?.join(name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"));
-    let _lock = (!folder.exists()).then(lock).transpose()?;
-    if !folder.exists() {
+    build_once(&folder, |unfinished| {
         check_version()?;
-        build(&folder, |unfinished| install(unfinished, packages))?;
-    }
+        install(unfinished, packages)
+    })?;
     Ok(folder.join("bin/python"))
 }
 

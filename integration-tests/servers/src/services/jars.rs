@@ -10,8 +10,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::error::{Context, Error, Result};
+use crate::files::{create_folder, remove, write};
 use crate::process::{detached, run, spawn, tail};
-use crate::programs::{build, lock, on_path, programs};
+use crate::programs::{build, build_once, lock, on_path, programs};
 use crate::wait::{self, Progress};
 
 /// Records which jars the folder contains.
@@ -80,25 +81,22 @@ impl Jars {
         (self.pom, source).hash(&mut hasher);
         let folder = programs()?.join(format!("{}-{class}-{:016x}", self.name, hasher.finish()));
         let libs = self.home()?.join("libs/*");
-        let _lock = (!folder.exists()).then(lock).transpose()?;
-        if !folder.exists() {
-            build(&folder, |unfinished| {
-                let file = unfinished.join(format!("{class}.java"));
-                fs::write(&file, source).with_context(|| format!("writing {}", file.display()))?;
-                let mut javac = Command::new("javac");
-                javac
-                    .current_dir(unfinished)
-                    .arg("-cp")
-                    .arg(libs)
-                    .args(["-proc:none", "-d", "classes"])
-                    .arg(file);
-                run(javac)?;
-                // A class data archive cannot be created with a folder on the class path.
-                let mut jar = Command::new("jar");
-                jar.current_dir(unfinished).args(["cf", "program.jar", "-C", "classes", "."]);
-                run(jar).map(drop)
-            })?;
-        }
+        build_once(&folder, |unfinished| {
+            let file = unfinished.join(format!("{class}.java"));
+            write(&file, source)?;
+            let mut javac = Command::new("javac");
+            javac
+                .current_dir(unfinished)
+                .arg("-cp")
+                .arg(libs)
+                .args(["-proc:none", "-d", "classes"])
+                .arg(file);
+            run(javac)?;
+            // A class data archive cannot be created with a folder on the class path.
+            let mut jar = Command::new("jar");
+            jar.current_dir(unfinished).args(["cf", "program.jar", "-C", "classes", "."]);
+            run(jar).map(drop)
+        })?;
         Ok(folder.join("program.jar"))
     }
 
@@ -142,7 +140,7 @@ impl Jars {
     fn run_maven(&self, folder: &Path, progress: Progress<'_>) -> Result<()> {
         let log = programs()?.join(format!("{}-maven.log", self.name));
         let pom = folder.join(MARKER);
-        fs::write(&pom, self.pom).with_context(|| format!("writing {}", pom.display()))?;
+        write(&pom, self.pom)?;
         progress(&format!("fetching the jars with Maven (log: {})", log.display()));
         let mut mvn = detached("mvn", None);
         if std::env::var_os("MAVEN_OPTS").is_none() {
@@ -171,6 +169,15 @@ impl Jars {
 /// Options for a JVM that runs for seconds or minutes, where start time matters more than peak speed.
 pub(crate) fn short_lived_options(heap: &str) -> Vec<String> {
     ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", heap].map(str::to_owned).to_vec()
+}
+
+/// Empties a temporary folder inside the server's, and returns the JVM option for it. A killed JVM leaves its unpacked
+/// native libraries behind, so they must stay out of /tmp.
+pub(crate) fn temporary_folder_option(folder: &Path) -> Result<String> {
+    let temporary = folder.join("tmp");
+    remove(&temporary)?;
+    create_folder(&temporary)?;
+    Ok(format!("-Djava.io.tmpdir={}", temporary.display()))
 }
 
 fn with_classes(options: &[String], mut java: Command, home: &Path, classes: &Path) -> Command {

@@ -23,6 +23,6 @@ mod shared;
 pub use certificates::Certificates;
 pub use distribution::Distribution;
 pub use private::PrivateNode;
-pub use server::Server;
+pub use server::{Identity, Server};
 pub use server_set::ServerSet;
 pub use shared::{ALL, Service, down, for_tier, in_parallel, named, status, up, variables};

@@ -77,7 +77,9 @@ impl<S: Server> PrivateNode<S> {
     }
 
     fn running(&self) -> Result<Process> {
-        self.server.process().ok_or_else(|| Error::new(format!("{} is not running", self.server.name())))
+        self.server
+            .process()
+            .ok_or_else(|| Error::new(format!("{} is not running", self.server.identity().name)))
     }
 }
 

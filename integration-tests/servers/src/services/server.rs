@@ -10,21 +10,28 @@ use crate::error::{Error, Result};
 use crate::process::{Process, spawn, tail};
 use crate::wait::{self, Progress};
 
+/// What distinguishes a [`Server`] from the others.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity<'a> {
+    /// The name used in messages and for the pid file.
+    pub name: &'static str,
+    /// The server's folder.
+    pub folder: &'a Path,
+    /// The main client port.
+    pub port: u16,
+}
+
 /// A server process with its own folder for data, log and pid file.
 ///
-/// An implementation needs only the five methods without a default.
+/// An implementation needs only the three methods without a default.
 ///
 /// # Errors
 ///
 /// Starting fails if the server is not installed, a port is taken, or it is not ready in time; the error then includes
 /// the end of its log. Stopping fails if the process cannot be signalled or does not exit.
 pub trait Server {
-    /// The name used in messages and for the pid file.
-    fn name(&self) -> &'static str;
-    /// The server's folder.
-    fn folder(&self) -> &Path;
-    /// The main client port.
-    fn port(&self) -> u16;
+    /// The server's name, folder and port.
+    fn identity(&self) -> Identity<'_>;
     /// Checks the ports, writes the configuration, and returns the detached command that runs the server.
     fn prepare(&self, progress: Progress<'_>) -> Result<Command>;
     /// Succeeds if the server is serving requests.
@@ -90,19 +97,20 @@ pub trait Server {
 }
 
 fn await_ready(server: &(impl Server + ?Sized), process: &Process, progress: Progress<'_>) -> Result<()> {
-    let name = server.name();
+    let Identity { name, port, .. } = server.identity();
     let ready = || {
         if process.is_alive() { Ok(server.probe().is_ok()) } else { Err(Error::new("the process exited")) }
     };
-    wait::until(&format!("{name} on port {}", server.port()), server.start_timeout(), progress, ready)
+    wait::until(&format!("{name} on port {port}"), server.start_timeout(), progress, ready)
         .and_then(|()| server.after_ready())
         .map_err(|e| Error::new(format!("{name} failed to start: {e}\n{}", tail(&log(server)))))
 }
 
 pub(super) fn log(server: &(impl Server + ?Sized)) -> PathBuf {
-    server.folder().join("server.log")
+    server.identity().folder.join("server.log")
 }
 
 fn pid_file(server: &(impl Server + ?Sized)) -> PathBuf {
-    server.folder().join(format!("{}.pid", server.name()))
+    let Identity { name, folder, .. } = server.identity();
+    folder.join(format!("{name}.pid"))
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::Distribution;
 use crate::error::{Context, Error, Result};
+use crate::files::lock_folder;
 
 /// One set of shared servers, located by a folder and a base port.
 ///
@@ -118,10 +119,7 @@ impl ServerSet {
                 self.folder.display()
             )));
         }
-        let file = self.folder.join("lock");
-        let lock = File::create(&file).with_context(|| format!("creating {}", file.display()))?;
-        lock.lock().with_context(|| format!("locking {}", file.display()))?;
-        Ok(lock)
+        lock_folder(&self.folder)
     }
 }
 

@@ -1,13 +1,13 @@
 //! Apicurio Registry, as a private schema registry with a Confluent-compatible API.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use super::jars::{Jars, short_lived_options};
 use super::proxied::port;
 use super::rest::RestClient;
-use super::{PrivateNode, Server};
+use super::{Identity, PrivateNode, Server};
 use crate::error::Result;
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
@@ -64,16 +64,8 @@ impl RegistryServer {
 }
 
 impl Server for RegistryServer {
-    fn name(&self) -> &'static str {
-        "apicurio"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "apicurio", folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, progress: Progress<'_>) -> Result<Command> {

@@ -1,7 +1,6 @@
 //! Kafka Connect, as a private standalone worker with Debezium's PostgreSQL connector and JDBC sink.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,8 +9,9 @@ use serde_json::Value;
 use super::jars::{Jars, short_lived_options};
 use super::proxied::port;
 use super::rest::RestClient;
-use super::{PrivateNode, Server};
-use crate::error::{Context, Result};
+use super::{Identity, PrivateNode, Server};
+use crate::error::Result;
+use crate::files::write;
 use crate::ports::must_be_free;
 use crate::process::detached;
 use crate::wait::Progress;
@@ -98,24 +98,15 @@ impl ConnectServer {
 }
 
 impl Server for ConnectServer {
-    fn name(&self) -> &'static str {
-        "connect"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "connect", folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
         JARS.fetch(progress)?;
         must_be_free(self.port, JARS.title)?;
         let file = self.folder.join("worker.properties");
-        fs::write(&file, format!("listeners={}\n{}", self.url(), self.config))
-            .with_context(|| format!("writing {}", file.display()))?;
+        write(&file, &format!("listeners={}\n{}", self.url(), self.config))?;
         let mut java = JARS.java(&self.java, detached("java", None))?;
         java.args(["-Duser.timezone=UTC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]);
         java.arg(format!("-Djava.io.tmpdir={}", self.folder.display()));

@@ -5,11 +5,12 @@ use std::process::Command;
 use super::config::Settings;
 use super::{bootstrap_at, probe, program};
 use crate::error::{Context, Result};
+use crate::files::write;
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
-use crate::services::Server;
-use crate::services::jars::short_lived_options;
+use crate::services::jars::{short_lived_options, temporary_folder_option};
 use crate::services::proxied::Proxied;
+use crate::services::{Identity, Server};
 use crate::wait::Progress;
 
 const LOGGING: &str = include_str!("log4j2.properties");
@@ -31,16 +32,8 @@ pub struct KafkaServer {
 }
 
 impl Server for KafkaServer {
-    fn name(&self) -> &'static str {
-        "kafka"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "kafka", folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
@@ -48,14 +41,9 @@ impl Server for KafkaServer {
             must_be_free(listener.port, &format!("Kafka, {}", listener.name.to_lowercase()))?;
         }
         must_be_free(self.settings.controller, "Kafka, controller")?;
-        // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp.
-        let temporary = self.folder.join("tmp");
-        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
+        let temporary = temporary_folder_option(&self.folder)?;
         let [properties, logging] = ["server.properties", "log4j2.properties"].map(|n| self.folder.join(n));
         let data = self.folder.join("data");
-        let write = |file: &PathBuf, text: &str| {
-            fs::write(file, text).with_context(|| format!("writing {}", file.display()))
-        };
         write(&properties, &self.settings.text(&data))?;
         write(&logging, LOGGING)?;
         if !data.join("meta.properties").exists() {
@@ -66,7 +54,7 @@ impl Server for KafkaServer {
         // Crash dumps are written to the working directory.
         java.current_dir(&self.folder);
         java.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
-        java.arg(format!("-Djava.io.tmpdir={}", temporary.display()));
+        java.arg(temporary);
         java.arg("kafka.Kafka").arg(&properties);
         Ok(java)
     }

@@ -7,7 +7,7 @@ use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
 use crate::programs::build;
-use crate::services::{Server, Service as _};
+use crate::services::{Identity, Server, Service as _};
 use crate::wait::Progress;
 
 /// One MySQL or MariaDB server: a folder with its data, log and pid file, and a port.
@@ -50,20 +50,12 @@ GRANT ALL ON *.* TO aftercommit@'%' WITH GRANT OPTION;
 ";
 
 impl Server for MySqlServer {
-    fn name(&self) -> &'static str {
-        self.flavor.name()
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: self.flavor.name(), folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
-        must_be_free(self.port, self.name())?;
+        must_be_free(self.port, self.flavor.name())?;
         let programs = self.flavor.programs()?;
         fs::create_dir_all(&self.folder).with_context(|| format!("creating {}", self.folder.display()))?;
         let data = self.folder.join("data");

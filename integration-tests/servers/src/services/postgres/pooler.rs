@@ -10,7 +10,7 @@ use crate::error::{Context, Error, Result};
 use crate::ports::must_be_free;
 use crate::process::detached;
 use crate::services::proxied::port;
-use crate::services::{PrivateNode, Server};
+use crate::services::{Identity, PrivateNode, Server};
 use crate::wait::Progress;
 
 /// Where Debian installs it, which is not on an ordinary user's `PATH`.
@@ -50,16 +50,8 @@ impl Pooler {
 }
 
 impl Server for PoolerServer {
-    fn name(&self) -> &'static str {
-        "pgbouncer"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "pgbouncer", folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, _: Progress<'_>) -> Result<Command> {

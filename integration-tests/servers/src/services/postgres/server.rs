@@ -10,7 +10,7 @@ use crate::conda;
 use crate::error::{Context, Error, Result};
 use crate::ports::must_be_free;
 use crate::process::{Process, User, command, detached, run};
-use crate::services::{Distribution, Server};
+use crate::services::{Distribution, Identity, Server};
 use crate::wait::{self, Progress};
 
 /// One PostgreSQL server: a folder with its data, log and pid file, and a port.
@@ -25,16 +25,8 @@ pub struct PostgresServer {
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Server for PostgresServer {
-    fn name(&self) -> &'static str {
-        "postgres"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.port
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "postgres", folder: &self.folder, port: self.port }
     }
 
     fn prepare(&self, progress: Progress<'_>) -> Result<Command> {

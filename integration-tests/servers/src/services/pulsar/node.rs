@@ -111,11 +111,6 @@ impl Node {
         self.server.stop()
     }
 
-    /// Replaces the extra lines of standalone.conf, with effect from the next start.
-    pub fn configure(&mut self, extra_config: &str) {
-        extra_config.clone_into(&mut self.server.settings.extra);
-    }
-
     /// An operator authenticated as the superuser.
     #[must_use]
     pub fn operator(&self) -> Operator {

@@ -1,5 +1,4 @@
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -8,11 +7,12 @@ use rustix::process::Signal;
 use super::config::{SUPERUSER, Settings};
 use super::operator::{Operator, Start};
 use super::{JARS, probe};
-use crate::error::{Context, Result};
+use crate::error::Result;
+use crate::files::write;
 use crate::ports::must_be_free;
 use crate::process::detached;
-use crate::programs::remove;
-use crate::services::Server;
+use crate::services::jars::temporary_folder_option;
+use crate::services::{Identity, Server};
 use crate::wait::Progress;
 
 const LOGGING: &str = include_str!("log4j2.properties");
@@ -53,16 +53,8 @@ impl PulsarServer {
 }
 
 impl Server for PulsarServer {
-    fn name(&self) -> &'static str {
-        "pulsar"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.settings.ports.pulsar
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "pulsar", folder: &self.folder, port: self.settings.ports.pulsar }
     }
 
     fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
@@ -77,15 +69,8 @@ impl Server for PulsarServer {
         for proxied in &self.settings.proxied {
             must_be_free(proxied.port, "Pulsar, behind a proxy")?;
         }
-        // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp and remove them on each
-        // start.
-        let temporary = self.folder.join("tmp");
-        remove(&temporary)?;
-        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
+        let temporary = temporary_folder_option(&self.folder)?;
         let [conf, logging] = ["standalone.conf", "log4j2.properties"].map(|n| self.folder.join(n));
-        let write = |file: &PathBuf, text: &str| {
-            fs::write(file, text).with_context(|| format!("writing {}", file.display()))
-        };
         write(&conf, &self.settings.text())?;
         write(&logging, LOGGING)?;
         let mut java = JARS.java(&self.java, detached("java", None))?;
@@ -94,7 +79,7 @@ impl Server for PulsarServer {
         java.args(OPENED_PACKAGES.iter().map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
         java.arg("-Dio.netty.tryReflectionSetAccessible=true");
         java.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
-        java.arg(format!("-Djava.io.tmpdir={}", temporary.display()));
+        java.arg(temporary);
         java.arg("org.apache.pulsar.PulsarStandaloneStarter").arg("--config").arg(&conf);
         java.args(["--no-functions-worker", "--no-stream-storage"]);
         java.arg("--metadata-dir").arg(self.folder.join("data/metadata"));

@@ -66,11 +66,6 @@ impl Node {
         self.server.end(Signal::TERM)
     }
 
-    /// Replaces the extra lines of rabbitmq.conf, with effect from the next start.
-    pub fn configure(&mut self, options: NodeOptions<'_>) {
-        options.extra_config.clone_into(&mut self.server.config);
-    }
-
     /// Runs `rabbitmqctl` against this node and returns its output.
     pub fn ctl(&self, args: &[&str]) -> Result<String> {
         self.server.ctl(args)

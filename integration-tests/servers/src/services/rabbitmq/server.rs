@@ -1,4 +1,4 @@
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -9,9 +9,10 @@ use rustix::process::Signal;
 
 use super::{probe, program};
 use crate::error::{Context, Result};
+use crate::files::write;
 use crate::ports::must_be_free;
 use crate::process::{Process, detached, run, spawn};
-use crate::services::Server;
+use crate::services::{Identity, Server};
 use crate::wait::{self, Progress};
 
 #[derive(Clone, Copy, Debug)]
@@ -34,16 +35,8 @@ pub struct RabbitMqServer {
 }
 
 impl Server for RabbitMqServer {
-    fn name(&self) -> &'static str {
-        "rabbitmq"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.ports.amqp
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "rabbitmq", folder: &self.folder, port: self.ports.amqp }
     }
 
     fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
@@ -111,13 +104,9 @@ impl RabbitMqServer {
             let what = || format!("creating {}", folder.display());
             DirBuilder::new().recursive(true).mode(0o755).create(folder).with_context(what)?;
         }
-        let write = |name: &str, text: &str| {
-            let file = self.folder.join(name);
-            fs::write(&file, text).with_context(|| format!("writing {}", file.display()))
-        };
-        write("enabled_plugins", "[rabbitmq_management].\n")?;
-        write("rabbitmq-env.conf", "")?;
-        write("rabbitmq.conf", &self.full_config())?;
+        write(&self.folder.join("enabled_plugins"), "[rabbitmq_management].\n")?;
+        write(&self.folder.join("rabbitmq-env.conf"), "")?;
+        write(&self.folder.join("rabbitmq.conf"), &self.full_config())?;
         write_cookie(&home.join(".erlang.cookie"))
     }
 

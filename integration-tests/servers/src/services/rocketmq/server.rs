@@ -1,17 +1,17 @@
 //! The configuration and command line of one server.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::{Certificates, JARS, MAIN, Operator};
-use crate::error::{Context, Result};
+use crate::error::Result;
+use crate::files::write;
 use crate::ports::must_be_free;
 use crate::process::detached;
-use crate::programs::remove;
-use crate::services::Server;
+use crate::services::jars::temporary_folder_option;
+use crate::services::{Identity, Server};
 use crate::wait::Progress;
 
 /// The superuser of a node with [`access_keys`](super::NodeOptions::access_keys).
@@ -129,16 +129,8 @@ impl RocketMqServer {
 }
 
 impl Server for RocketMqServer {
-    fn name(&self) -> &'static str {
-        "rocketmq"
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-
-    fn port(&self) -> u16 {
-        self.ports.grpc
+    fn identity(&self) -> Identity<'_> {
+        Identity { name: "rocketmq", folder: &self.folder, port: self.ports.grpc }
     }
 
     fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
@@ -146,18 +138,14 @@ impl Server for RocketMqServer {
         for port in [grpc, name_server, broker, broker - 2, replication, operator] {
             must_be_free(port, "RocketMQ")?;
         }
-        // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp.
-        let temporary = self.folder.join("tmp");
-        remove(&temporary)?;
-        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
+        let temporary = temporary_folder_option(&self.folder)?;
         for (name, text) in [
             ("namesrv.conf", format!("bindAddress=127.0.0.1\nlistenPort={name_server}\n")),
             ("broker.conf", self.broker_conf()),
             ("proxy.json", self.proxy_json()),
             ("logback.xml", include_str!("logback.xml").to_owned()),
         ] {
-            let file = self.folder.join(name);
-            fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
+            write(&self.folder.join(name), &text)?;
         }
         let folder = self.folder.display();
         let mut options =
@@ -165,7 +153,7 @@ impl Server for RocketMqServer {
         options.extend([
             format!("-Duser.home={folder}"),
             format!("-Drocketmq.home.dir={folder}"),
-            format!("-Djava.io.tmpdir={}", temporary.display()),
+            temporary,
             format!("-Drmq.logback.configurationFile={folder}/logback.xml"),
             format!("-Drocketmq.namesrv.addr=127.0.0.1:{name_server}"),
             "-Dsun.net.httpserver.nodelay=true".to_owned(),
