@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::{Service, ServiceError};
+use aftercommit::Service;
 use aftercommit_core::{Broker, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, InboxStore, Running, batch_fn, handler_fn, typed};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
@@ -11,29 +11,18 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sqlx::mysql::MySqlConnection;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
-use tokio::task::JoinHandle;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::metered::{Metered, Mode};
-use crate::plain::{CONSUMER, Shape, group};
+use crate::plain::{CONSUMER, Shape, group, sql};
+use crate::rounds::Started;
 use crate::target::{Product, Target};
 
 /// For [`store`]: gives the pool sqlx's default size of 10.
 pub(crate) const DEFAULT_POOL_LANES: usize = 8;
-
-/// A running consumer and the name of its dead-letter queue.
-pub(crate) struct RunningConsumer {
-    running: Runner,
-    dead_letters: String,
-}
-
-enum Runner {
-    Consumer(Running),
-    Service(DropGuard, JoinHandle<Result<(), ServiceError>>),
-}
 
 /// The handler of a consumer, and how the consumer is sized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +43,12 @@ pub(crate) async fn start(
     shape: Shape,
     workload: Workload,
     meter: &Arc<Meter>,
-) -> Result<RunningConsumer> {
+) -> Result<Started> {
     if let Some(server) = &fixture.target.mysql {
         let store = server.store(&fixture.name, shape.connections).await?;
         let consumer = Consumer::new(store, handler_fn(|db, message| Box::pin(apply_on_mysql(db, message))));
         let consumer = consumer.lanes(shape.connections).max_batch(shape.batch);
-        return start_metered(fixture, consumer, shape.prefetch, meter).await;
+        return start_metered(fixture, consumer, shape.prefetch, meter).await.map(Started::Consumer);
     }
     let store = store(&fixture.target, &fixture.name, shape.connections).await?;
     let sized = |consumer: Consumer<PgInbox>| consumer.lanes(shape.connections).max_batch(shape.batch);
@@ -71,7 +60,7 @@ pub(crate) async fn start(
             sized(Consumer::batch(store, batch_fn(|db, messages| Box::pin(apply_all(db, messages)))))
         }
     };
-    start_metered(fixture, consumer, shape.prefetch, meter).await
+    start_metered(fixture, consumer, shape.prefetch, meter).await.map(Started::Consumer)
 }
 
 async fn start_service(
@@ -79,12 +68,10 @@ async fn start_service(
     store: PgInbox,
     shape: Shape,
     meter: &Arc<Meter>,
-) -> Result<RunningConsumer> {
+) -> Result<Started> {
     let subscription = subscription(&fixture.name)?.with_prefetch(shape.prefetch)?;
-    let (inner, stop) = (broker(&fixture.target, &fixture.name).await?, CancellationToken::new());
-    let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
-    let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
-    let service = Service::with_broker(store, broker)
+    let stop = CancellationToken::new();
+    let service = Service::with_broker(store, metered(fixture, Mode::Consume, meter).await?)
         .consumer_with(subscription, |store| inserting(store).lanes(shape.connections))
         .shutdown_on(stop.clone().cancelled_owned());
     let (handle, task) = (service.handle(), tokio::spawn(service.run()));
@@ -92,7 +79,7 @@ async fn start_service(
         task.await??;
         return Err(Error::new("the service stopped before it had started"));
     }
-    Ok(RunningConsumer { running: Runner::Service(stop.drop_guard(), task), dead_letters })
+    Ok(Started::Service(stop.drop_guard(), task))
 }
 
 /// A consumer with default settings that inserts one row per message.
@@ -136,7 +123,7 @@ pub(crate) async fn start_metered(
     consumer: Consumer<impl InboxStore>,
     prefetch: u16,
     meter: &Arc<Meter>,
-) -> Result<RunningConsumer> {
+) -> Result<Running> {
     subscribe(fixture, consumer, subscription(&fixture.name)?.with_prefetch(prefetch)?, meter).await
 }
 
@@ -145,28 +132,20 @@ pub(crate) async fn subscribe(
     consumer: Consumer<impl InboxStore>,
     subscription: Subscription,
     meter: &Arc<Meter>,
-) -> Result<RunningConsumer> {
-    let inner = broker(&fixture.target, &fixture.name).await?;
-    let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
-    let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
-    Ok(RunningConsumer {
-        running: Runner::Consumer(consumer.start(broker, subscription).await?),
-        dead_letters,
-    })
+) -> Result<Running> {
+    Ok(consumer.start(metered(fixture, Mode::Consume, meter).await?, subscription).await?)
 }
 
 /// Starts a consumer with the default prefetch and its own broker connection.
-pub(crate) async fn start_unmetered(
-    fixture: &Fixture,
-    consumer: Consumer<PgInbox>,
-) -> Result<RunningConsumer> {
-    let (broker, subscription) =
-        (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
-    let dead_letters = dead_letters(&fixture.target, &*broker, &subscription);
-    Ok(RunningConsumer {
-        running: Runner::Consumer(consumer.start(broker, subscription).await?),
-        dead_letters,
-    })
+pub(crate) async fn start_unmetered(fixture: &Fixture, consumer: Consumer<PgInbox>) -> Result<Running> {
+    let broker = broker(&fixture.target, &fixture.name).await?;
+    Ok(consumer.start(broker, subscription(&fixture.name)?).await?)
+}
+
+/// A new connection to the broker that feeds the meter.
+pub(crate) async fn metered(fixture: &Fixture, mode: Mode, meter: &Arc<Meter>) -> Result<Arc<dyn Broker>> {
+    let inner = broker(&fixture.target, &fixture.name).await?;
+    Ok(Arc::new(Metered { inner, meter: Arc::clone(meter), mode }))
 }
 
 /// Where to publish for the run's queue.
@@ -184,20 +163,21 @@ pub(crate) async fn publish_all(fixture: &Fixture, messages: impl Iterator<Item 
     Ok(publishes.buffer_unordered(200).try_for_each(async |_| Ok(())).await?)
 }
 
-/// Creates the queue and its dead-letter queue, and returns the name of the latter.
-pub(crate) async fn declare(fixture: &Fixture) -> Result<String> {
-    let (broker, subscription) =
-        (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
-    broker.declare(&subscription).await?;
-    Ok(dead_letters(&fixture.target, &*broker, &subscription))
+/// Creates the queue and its dead-letter queue.
+pub(crate) async fn declare(fixture: &Fixture) -> Result<()> {
+    declare_on(fixture, &*broker(&fixture.target, &fixture.name).await?).await
 }
 
-pub(crate) fn dead_letters(target: &Target, broker: &dyn Broker, subscription: &Subscription) -> String {
-    let destination = broker.dead_letter(subscription);
-    match target.product {
+/// Like [`declare`], with the settings of this connection.
+pub(crate) async fn declare_on(fixture: &Fixture, broker: &dyn Broker) -> Result<()> {
+    let subscription = subscription(&fixture.name)?;
+    broker.declare(&subscription).await?;
+    let destination = broker.dead_letter(&subscription);
+    fixture.dead_letters.get_or_init(|| match fixture.target.product {
         Product::RabbitMq | Product::Postgres => destination.routing_key,
         Product::Kafka | Product::Pulsar | Product::RocketMq => destination.name,
-    }
+    });
+    Ok(())
 }
 
 /// The retry delays are short enough to be held in the client, so there are no retry tiers to remove afterwards.
@@ -232,19 +212,6 @@ async fn connect(
     })
 }
 
-impl RunningConsumer {
-    pub(crate) async fn stop(self) -> Result<Option<String>> {
-        match self.running {
-            Runner::Consumer(running) => running.until(async {}).await?,
-            Runner::Service(stop, task) => {
-                drop(stop);
-                task.await??;
-            }
-        }
-        Ok(Some(self.dead_letters))
-    }
-}
-
 /// A migrated store in this schema, with a pool of its own.
 pub(crate) async fn store(target: &Target, schema: &str, lanes: usize) -> Result<PgInbox> {
     store_for(target, schema, schema, lanes).await
@@ -270,31 +237,19 @@ pub(crate) async fn store_for(
 }
 
 pub(crate) async fn apply(db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-    sqlx::query("INSERT INTO effects (message_id, body) VALUES ($1, $2)")
-        .bind(text(message))
-        .bind(bytes(message))
-        .execute(db)
-        .await?;
+    sqlx::query(sql::EFFECT).bind(text(message)).bind(bytes(message)).execute(db).await?;
     Ok(Handled::Applied)
 }
 
 async fn apply_on_mysql(db: &mut MySqlConnection, message: &Message) -> Result<Handled, Failure> {
-    sqlx::query("INSERT INTO effects (message_id, body) VALUES (?, ?)")
-        .bind(text(message))
-        .bind(bytes(message))
-        .execute(db)
-        .await?;
+    sqlx::query(sql::MYSQL_EFFECT).bind(text(message)).bind(bytes(message)).execute(db).await?;
     Ok(Handled::Applied)
 }
 
 pub(crate) async fn apply_all(db: &mut PgConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
     let ids: Vec<_> = messages.iter().map(|message| text(message)).collect();
     let bodies: Vec<_> = messages.iter().map(|message| bytes(message)).collect();
-    sqlx::query("INSERT INTO effects (message_id, body) SELECT * FROM unnest($1::text[], $2::bytea[])")
-        .bind(ids)
-        .bind(bodies)
-        .execute(db)
-        .await?;
+    sqlx::query(sql::EFFECTS).bind(ids).bind(bodies).execute(db).await?;
     Ok(vec![Handled::Applied; messages.len()])
 }
 

@@ -62,7 +62,25 @@ async fn on_mysql(target: &Target, cell: impl AsyncFnOnce(&Target) -> Result<Row
     Ok(Row { title: format!("{}, on MySQL", row.title), setup: Some(setup), ..row })
 }
 
+/// Whether the cell is measured on this broker.
+fn applies(cell: Cell, broker: Product, options: &Options) -> bool {
+    match cell {
+        // No broker takes part, so one measurement is enough.
+        Cell::Append | Cell::Publish | Cell::Search | Cell::Console => {
+            options.products.first() == Some(&broker)
+        }
+        Cell::SlowKey => broker == Product::Kafka,
+        Cell::Fifo => broker == Product::RocketMq,
+        Cell::MirrorMysql => matches!(broker, Product::RabbitMq | Product::Kafka),
+        Cell::Partitions => matches!(broker, Product::Kafka | Product::Pulsar),
+        _ => true,
+    }
+}
+
 async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<Row>> {
+    if !applies(cell, target.product, options) {
+        return Ok(Vec::new());
+    }
     let backlog = |aggregates| backlog::long_against_short(target, options, aggregates);
     Ok(match cell {
         Cell::One => vec![throughput::one(target, options).await?],
@@ -72,15 +90,15 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Service => vec![throughput::service(target, options).await?],
         Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
         Cell::InstancesFar => vec![instances::scaling(target, options).await?],
-        Cell::SlowKey => Vec::from_iter(slow_key::other_partitions(target, options).await?),
-        Cell::Fifo => Vec::from_iter(fifo::against_normal(target, options).await?),
+        Cell::SlowKey => vec![slow_key::other_partitions(target, options).await?],
+        Cell::Fifo => vec![fifo::against_normal(target, options).await?],
         Cell::Set => vec![throughput::set(target, options).await?],
         Cell::Contended => vec![contended::shared_rows(target, options).await?],
         Cell::Recovery => vec![recovery::after_kill(target, options).await?],
         Cell::Latency => vec![latency::slow_stream(target, options).await?],
         Cell::Bare => Vec::from_iter(relay::bare(target, options).await?),
         Cell::Chain => vec![chain::three_handlers(target, options).await?],
-        Cell::Append => Vec::from_iter(append::with_wake_ups(target, options).await?),
+        Cell::Append => vec![append::with_wake_ups(target, options).await?],
         Cell::Alone => vec![relay::alone(target, options).await?],
         Cell::Halves => vec![relay::halves(target, options).await?],
         Cell::Two => vec![relay::two(target, options).await?],
@@ -94,10 +112,8 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Backlog => vec![backlog(Aggregates::Interleaved(100)).await?],
         Cell::BacklogMysql => {
             let aggregates = Aggregates::Interleaved(100);
-            vec![
-                on_mysql(target, async |mysql| backlog::long_against_short(mysql, options, aggregates).await)
-                    .await?,
-            ]
+            let cell = async |mysql: &Target| backlog::long_against_short(mysql, options, aggregates).await;
+            vec![on_mysql(target, cell).await?]
         }
         Cell::BacklogOne => vec![backlog(Aggregates::Interleaved(1)).await?],
         Cell::BacklogMany => vec![backlog(Aggregates::Interleaved(5_000)).await?],
@@ -106,12 +122,11 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::OrderedMysql => {
             vec![on_mysql(target, async |mysql| config::ordered(mysql, options).await).await?]
         }
-        Cell::MirrorMysql if matches!(target.product, Product::Pulsar | Product::RocketMq) => Vec::new(),
         Cell::MirrorMysql => {
             vec![on_mysql(target, async |mysql| mirror::against_plain(mysql, options).await).await?]
         }
         Cell::Config => vec![config::against_rust(target, options).await?],
-        Cell::Publish => publish::long_file(target, options).await?,
+        Cell::Publish => publish::long_file(options).await?,
         Cell::Handlers => vec![lease::slow_handlers(target, options).await?],
         Cell::HandlersNoWrite => vec![lease::without_write(target, options).await?],
         Cell::Post => {

@@ -1,13 +1,16 @@
-//! A consumer in a child process, so that it can be killed or measured. The child is this program, executed again.
+//! A consumer in a child process, so that it can be killed or measured.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
 use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
+use crate::plain::{CONSUMER, group};
 use crate::target::{Product, Target};
 use crate::{app, process};
 
@@ -29,31 +32,57 @@ pub(crate) enum Work {
 }
 
 /// The parent's handle. Dropping it kills the child with SIGKILL.
-pub(crate) struct ChildConsumer(Child);
+pub(crate) struct ChildConsumer {
+    child: Child,
+    _config: Option<NamedTempFile>,
+}
 
 impl ChildConsumer {
+    /// Executes this program again, to [`consume`].
     pub(crate) fn spawn(fixture: &Fixture, work: Work) -> Result<Self> {
+        let work = match work {
+            Work::Insert => "insert",
+            Work::Wait => "wait",
+            Work::Order => "order",
+        };
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([
-            COMMAND,
-            fixture.target.product.name(),
-            &fixture.name,
-            match work {
-                Work::Insert => "insert",
-                Work::Wait => "wait",
-                Work::Order => "order",
-            },
-        ]);
-        Ok(Self(command.stdin(Stdio::piped()).spawn()?))
+        command.args([COMMAND, fixture.target.product.name(), &fixture.name, work]);
+        Ok(Self { child: command.stdin(Stdio::piped()).spawn()?, _config: None })
+    }
+
+    /// Runs `aftercommit consume`. `settings` are further lines of its config file.
+    pub(crate) fn spawn_cli(Fixture { target, name, .. }: &Fixture, settings: &str) -> Result<Self> {
+        let mut config = NamedTempFile::new()?;
+        write!(
+            config,
+            r#"consumer = "{CONSUMER}"
+            source = "{name}"
+            retry = ["1s", "1s", "1s"]
+            {settings}"#
+        )?;
+        let broker = match target.product {
+            Product::Kafka => format!("{}&group={}", target.broker_url(), group(name)),
+            Product::RabbitMq | Product::Pulsar | Product::RocketMq | Product::Postgres => {
+                target.broker_url()
+            }
+        };
+        // `cargo xtask bench` builds it next to this program.
+        let mut command = Command::new(std::env::current_exe()?.with_file_name("aftercommit"));
+        command
+            .args(["consume", "--schema", name, "--config"])
+            .arg(config.path())
+            .env("AFTERCOMMIT_DATABASE_URL", target.measured_url()?)
+            .env("AFTERCOMMIT_BROKER_URL", broker);
+        Ok(Self { child: command.stdin(Stdio::null()).spawn()?, _config: Some(config) })
     }
 
     /// Its highest resident memory so far, in MiB.
     pub(crate) fn peak_memory(&self) -> Result<f64> {
-        process::peak_memory(self.0.id())
+        process::peak_memory(self.child.id())
     }
 
     pub(crate) fn check_running(&mut self) -> Result<()> {
-        match self.0.try_wait()? {
+        match self.child.try_wait()? {
             None => Ok(()),
             Some(status) => Err(Error::new(format!("the consumer process ended early ({status})"))),
         }
@@ -61,8 +90,12 @@ impl ChildConsumer {
 
     /// Shuts down gracefully, so that Kafka's group can be deleted without waiting for a session timeout.
     pub(crate) fn shut_down(mut self) -> Result<()> {
-        drop(self.0.stdin.take());
-        let status = block_in_place(|| self.0.wait())?;
+        // This program stops when its input closes, and the CLI on a signal.
+        match self.child.stdin.take() {
+            Some(input) => drop(input),
+            None => kill_process(Pid::from_child(&self.child), Signal::TERM)?,
+        }
+        let status = block_in_place(|| self.child.wait())?;
         if !status.success() {
             return Err(Error::new(format!("the consumer process failed to shut down ({status})")));
         }
@@ -73,8 +106,8 @@ impl ChildConsumer {
 impl Drop for ChildConsumer {
     fn drop(&mut self) {
         // These fail only if the process no longer exists.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 

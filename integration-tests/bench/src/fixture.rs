@@ -10,6 +10,7 @@
 
 mod schema;
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
 
@@ -32,6 +33,8 @@ pub(crate) struct Fixture {
     pub(crate) first_number: u32,
     /// The table in which each message must leave exactly one row; `None` if the effects are not in the database.
     pub(crate) verified_table: Option<&'static str>,
+    /// The name of the dead-letter queue, once aftercommit has declared one.
+    pub(crate) dead_letters: OnceLock<String>,
     queue: Box<dyn Queue>,
     schema: Schema,
     wal: i64,
@@ -59,6 +62,7 @@ impl Fixture {
             name,
             first_number: 0,
             verified_table: Some("effects"),
+            dead_letters: OnceLock::new(),
             queue,
             schema,
             wal: 0,
@@ -140,8 +144,8 @@ impl Fixture {
     }
 
     /// Removes the schema, the queue, and the dead-letter queue if aftercommit created one.
-    pub(crate) async fn close(self, dead_letters: Option<String>) -> Result<()> {
+    pub(crate) async fn close(self) -> Result<()> {
         self.schema.remove(&self.name).await?;
-        self.queue.remove(dead_letters).await
+        self.queue.remove(self.dead_letters.into_inner()).await
     }
 }

@@ -4,17 +4,20 @@
 //! that covers it returns (Kafka), when a later request on the same connection returns (Pulsar), or when the request with
 //! its acknowledgement returns (RocketMQ). A staged acknowledgement does not count yet.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::error::{Error, Result};
 use crate::process::cpu;
+use crate::rounds::STALLED;
 
 /// Measures from the first delivery or publish to the last confirmation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Meter {
     messages: usize,
     first: OnceLock<Reading>,
@@ -38,22 +41,18 @@ impl Reading {
 
 impl Meter {
     /// A meter for this many messages.
-    #[must_use]
-    pub(crate) fn new(messages: usize) -> Self {
-        Self {
-            messages,
-            first: OnceLock::new(),
-            last: OnceLock::new(),
-            confirmed: AtomicUsize::new(0),
-            moments: None,
-            done: CancellationToken::new(),
-        }
+    pub(crate) fn new(messages: u32) -> Arc<Self> {
+        Arc::new(Self { messages: messages as usize, ..Self::default() })
     }
 
     /// A meter that also records when each message was confirmed.
-    #[must_use]
-    pub(crate) fn with_moments(messages: usize) -> Self {
-        Self { moments: Some(Mutex::new(Vec::with_capacity(messages))), ..Self::new(messages) }
+    pub(crate) fn with_moments(messages: u32) -> Arc<Self> {
+        let messages = messages as usize;
+        Arc::new(Self {
+            messages,
+            moments: Some(Mutex::new(Vec::with_capacity(messages))),
+            ..Self::default()
+        })
     }
 
     /// Records a delivery or the start of a publish.
@@ -77,6 +76,22 @@ impl Meter {
     #[must_use]
     pub(crate) const fn done(&self) -> &CancellationToken {
         &self.done
+    }
+
+    /// Waits for the last confirmation, and fails if the run stalls.
+    pub(crate) async fn finished(&self) -> Result<()> {
+        timeout(STALLED, self.done.cancelled()).await.map_err(|_| self.stalled())
+    }
+
+    /// Like [`Self::finished`], and returns the messages per second.
+    pub(crate) async fn rate(&self) -> Result<f64> {
+        self.finished().await?;
+        let (took, _) = self.took().ok_or_else(|| self.stalled())?;
+        Ok(f64::from(u32::try_from(self.messages)?) / took.as_secs_f64())
+    }
+
+    pub(crate) fn stalled(&self) -> Error {
+        Error::new(format!("stalled with {} of {} messages confirmed", self.count(), self.messages))
     }
 
     pub(crate) fn count(&self) -> usize {

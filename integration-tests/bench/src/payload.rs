@@ -4,6 +4,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use aftercommit_core::Message;
+
 /// The default size of a body, in bytes.
 pub(crate) const DEFAULT_SIZE: usize = 200;
 
@@ -43,6 +45,11 @@ pub(crate) fn body() -> Vec<u8> {
     let mut body = vec![b'x'; SIZE.load(Ordering::Relaxed)];
     body[..8].copy_from_slice(&now.to_le_bytes());
     body
+}
+
+/// The message with this number, without a key.
+pub(crate) fn message(number: u32) -> Message {
+    Message::new(body()).with_id(id(number))
 }
 
 /// The timestamp in a body.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
+use aftercommit_core::{Broker, Destination, Outgoing, Publisher, Subscription};
 use aftercommit_inbox::{Consumer, Running, batch_fn, handler_fn};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::sleep;
@@ -76,7 +76,7 @@ impl PgQueue {
     /// Publishes the next message. They are numbered from 0.
     pub(crate) async fn publish(&self, publisher: &dyn Publisher) -> Result<()> {
         let number = self.published.fetch_add(1, Ordering::Relaxed);
-        let message = Message::new(payload::body()).with_id(payload::id(number));
+        let message = payload::message(number);
         publisher.publish(Outgoing::new(Destination::new("").with_routing_key(QUEUE), message)).await?;
         Ok(())
     }

@@ -62,7 +62,6 @@ pub(crate) struct Shape {
 
 /// How a batch writes its business rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub(crate) enum Writes {
     /// One statement per batch.
     SetBased,
@@ -127,13 +126,10 @@ pub(crate) async fn start(
             let client = pulsar::open(url, queue, shape.prefetch, meter).await?;
             spawn(client, databases, shape, work, meter)
         }
-        Product::RocketMq => spawn(
-            rocketmq::open(&target.url, queue, shape.prefetch, meter).await?,
-            databases,
-            shape,
-            work,
-            meter,
-        ),
+        Product::RocketMq => {
+            let client = rocketmq::open(&target.url, queue, shape.prefetch, meter).await?;
+            spawn(client, databases, shape, work, meter)
+        }
         Product::Postgres => return Err(Error::new("the baseline of the PostgreSQL broker is pgmq")),
     })
 }
@@ -206,12 +202,6 @@ impl Loop {
     /// Dropping the future aborts the workers.
     pub(crate) async fn close(self) -> Result<()> {
         self.closing.await
-    }
-}
-
-impl std::fmt::Debug for Loop {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Loop").field("workers", &self.workers.len()).finish_non_exhaustive()
     }
 }
 

@@ -60,7 +60,7 @@ impl Progress {
     pub(crate) async fn measure(&self) -> Result<f64> {
         self.started.cancel();
         let is_complete = timeout(TIME_LIMIT, self.done.cancelled()).await.is_ok();
-        let times: Vec<_> = self.calls().into_iter().map(|(time, _)| time).collect();
+        let times: Vec<_> = self.calls.lock().iter().map(|(time, _)| *time).collect();
         if is_complete {
             return steady_rate(&times);
         }
@@ -73,11 +73,7 @@ impl Progress {
 
     /// The numbers of the handled messages, in the order of their calls.
     pub(crate) fn numbers(&self) -> Vec<u32> {
-        self.calls().into_iter().map(|(_, number)| number).collect()
-    }
-
-    fn calls(&self) -> Vec<(Instant, u32)> {
-        self.calls.lock().clone()
+        self.calls.lock().iter().map(|(_, number)| *number).collect()
     }
 }
 

@@ -27,13 +27,20 @@ pub(crate) trait Queue: Send + Sync {
     async fn publish(&self, number: u32) -> Result<()>;
 
     /// Called just before a run.
-    async fn mark(&mut self) -> Result<()>;
+    async fn mark(&mut self) -> Result<()> {
+        Ok(())
+    }
 
     /// Checks that the broker has all acknowledgements, while the consumer is still connected.
     async fn check_acknowledged(&self) -> Result<()>;
 
     /// Checks the acknowledgements after the consumer has closed. Fails if more are lost than the broker may lose.
-    async fn check_closed(&self, prefetch: u16) -> Result<AckStats>;
+    ///
+    /// By default that is none: a running broker never loses an acknowledgement that it has confirmed.
+    async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
+        self.check_acknowledged().await?;
+        Ok(AckStats::default())
+    }
 
     /// The ids of all messages, from the first. The queue cannot be consumed afterwards.
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>>;

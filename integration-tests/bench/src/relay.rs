@@ -5,19 +5,19 @@ mod outbox;
 
 use std::sync::Arc;
 
+use aftercommit_core::Broker;
 use aftercommit_outbox::{OutboxStore, Relay, Running};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::timeout;
 
 use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
-use crate::metered::{Metered, Mode};
+use crate::metered::Mode;
 use crate::options::Options;
 use crate::queue::AckStats;
-use crate::rounds::{Run, STALLED};
+use crate::rounds::Run;
 use crate::target::Target;
 pub(crate) use mysql::MySqlBacklog;
 pub(crate) use outbox::{Aggregates, Outbox, Sequences};
@@ -70,7 +70,7 @@ impl Side<'_> {
     async fn once(&self, target: &Target) -> Result<Run> {
         let mut fixture = Fixture::open(target).await?;
         fixture.declare().await?;
-        let meter = Arc::new(Meter::new(self.load.events as usize));
+        let meter = Meter::new(self.load.events);
         let counted = match self.variant {
             Variant::Bare => self.load.publish(&mut fixture, &meter).await?,
             relays => self.load.relay(&mut fixture, relays, &meter).await?,
@@ -78,7 +78,7 @@ impl Side<'_> {
         if !matches!(self.variant, Variant::Alone) {
             fixture.published_ids(self.load.events).await?;
         }
-        fixture.close(None).await?;
+        fixture.close().await?;
         Run::of(&meter, self.load.events, counted)
     }
 }
@@ -122,11 +122,9 @@ impl Load {
         fixture.mark_wal().await?;
         let shared = &*fixture;
         let relays = try_join_all((0..count).map(|_| self.start(shared, &schema, mode, meter))).await?;
-        let stalled = |_| Error::new(format!("stalled with {} events published", meter.count()));
-        timeout(STALLED, meter.done().cancelled()).await.map_err(stalled)?;
+        meter.finished().await?;
         for relay in relays {
-            relay.shut_down();
-            relay.ended().await?;
+            relay.until(async {}).await?;
         }
         let wal_bytes = fixture.wal_bytes().await?;
         let commits = outbox.verify(self.events).await?;
@@ -140,11 +138,7 @@ impl Load {
         mode: Mode,
         meter: &Arc<Meter>,
     ) -> Result<Running> {
-        let broker = Metered {
-            inner: app::broker(&fixture.target, &fixture.name).await?,
-            meter: Arc::clone(meter),
-            mode,
-        };
+        let broker = app::metered(fixture, mode, meter).await?;
         match &fixture.target.mysql {
             Some(server) => self.start_on(server.store(schema, self.lanes).await?.outbox(), broker).await,
             None => {
@@ -153,8 +147,8 @@ impl Load {
         }
     }
 
-    async fn start_on(self, outbox: impl OutboxStore, broker: Metered) -> Result<Running> {
+    async fn start_on(self, outbox: impl OutboxStore, broker: Arc<dyn Broker>) -> Result<Running> {
         let relay = Relay::new(outbox).lanes(self.lanes).batch(self.batch).in_flight(self.in_flight);
-        Ok(relay.start(Arc::new(broker)).await?)
+        Ok(relay.start(broker).await?)
     }
 }

@@ -135,7 +135,7 @@ impl Unit {
         }
     }
 
-    fn format(self, value: f64) -> String {
+    pub(crate) fn format(self, value: f64) -> String {
         let suffix = match self {
             Self::PerSecond => "/s",
             Self::Milliseconds => " ms",

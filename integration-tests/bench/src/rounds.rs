@@ -5,25 +5,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_inbox::Consumer;
+use aftercommit::ServiceError;
+use aftercommit_inbox::{Consumer, Running};
 use aftercommit_sql::PgInbox;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::DropGuard;
 
-use crate::app::{self, RunningConsumer, Workload};
+use crate::app::{self, Workload};
 use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
 use crate::plain::{self, Shape, Work, Writes};
 use crate::process::wait_until_idle;
+use crate::report::Unit;
 use crate::target::Target;
 
 /// What drains the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variant {
     Aftercommit(Workload),
-    Plain,
-    /// plain-batch, with one business write per message.
-    PlainShared,
+    Plain(Writes),
 }
 
 /// One side of a comparison.
@@ -36,8 +38,9 @@ pub(crate) struct Side {
 
 /// A running side.
 pub(crate) enum Started {
-    Aftercommit(Box<RunningConsumer>),
-    Plain(Box<plain::Loop>),
+    Consumer(Running),
+    Service(DropGuard, JoinHandle<Result<(), ServiceError>>),
+    Plain(plain::Loop),
 }
 
 /// The result of one run.
@@ -57,38 +60,30 @@ pub(crate) const STALLED: Duration = Duration::from_secs(300);
 impl Side {
     pub(crate) async fn declare(&self, fixture: &Fixture) -> Result<()> {
         match self.variant {
-            Variant::Aftercommit(_) => app::declare(fixture).await.map(drop),
-            Variant::Plain | Variant::PlainShared => fixture.declare().await,
+            Variant::Aftercommit(_) => app::declare(fixture).await,
+            Variant::Plain(_) => fixture.declare().await,
         }
     }
 
     pub(crate) async fn start(&self, fixture: &Fixture, meter: &Arc<Meter>) -> Result<Started> {
-        Ok(match self.variant {
-            Variant::Aftercommit(workload) => {
-                Started::Aftercommit(Box::new(app::start(fixture, self.shape, workload, meter).await?))
+        match self.variant {
+            Variant::Aftercommit(workload) => app::start(fixture, self.shape, workload, meter).await,
+            Variant::Plain(writes) => {
+                let work = Work::Apply(writes);
+                plain::start(&fixture.target, &fixture.name, self.shape, &work, meter)
+                    .await
+                    .map(Started::Plain)
             }
-            Variant::Plain | Variant::PlainShared => {
-                let writes =
-                    if self.variant == Variant::Plain { Writes::SetBased } else { Writes::PerMessage };
-                let plain =
-                    plain::start(&fixture.target, &fixture.name, self.shape, &Work::Apply(writes), meter)
-                        .await?;
-                Started::Plain(Box::new(plain))
-            }
-        })
-    }
-
-    pub(crate) async fn fill_and_drain(&self, fixture: &mut Fixture) -> Result<(Run, Option<String>)> {
-        let start = async |fixture: &Fixture, meter: &Arc<Meter>| self.start(fixture, meter).await;
-        fill_and_drain(fixture, self.messages, self.shape.prefetch, start).await
+        }
     }
 
     /// Fills, drains and verifies a new queue and schema.
     pub(crate) async fn run(&self, target: &Target) -> Result<Run> {
         let mut fixture = Fixture::open(target).await?;
         self.declare(&fixture).await?;
-        let (run, dead_letters) = self.fill_and_drain(&mut fixture).await?;
-        fixture.close(dead_letters).await?;
+        let start = async |fixture: &Fixture, meter: &Arc<Meter>| self.start(fixture, meter).await;
+        let run = fill_and_drain(&mut fixture, self.messages, self.shape.prefetch, start).await?;
+        fixture.close().await?;
         Ok(run)
     }
 }
@@ -99,33 +94,32 @@ pub(crate) async fn fill_and_drain(
     messages: u32,
     prefetch: u16,
     start: impl AsyncFnOnce(&Fixture, &Arc<Meter>) -> Result<Started>,
-) -> Result<(Run, Option<String>)> {
+) -> Result<Run> {
     fixture.fill(messages).await?;
     fixture.settle().await?;
     wait_until_idle().await?;
-    let meter = Arc::new(Meter::new(messages as usize));
-    let dead_letters = start(fixture, &meter).await?.finish(fixture, &meter).await?;
+    let meter = Meter::new(messages);
+    start(fixture, &meter).await?.finish(fixture, &meter).await?;
     let counted = fixture.verify(messages, prefetch).await?;
-    Ok((Run::of(&meter, messages, counted)?, dead_letters))
+    Run::of(&meter, messages, counted)
 }
 
 impl Started {
     /// Waits for the last confirmation, then stops the consumer.
-    pub(crate) async fn finish(self, fixture: &Fixture, meter: &Meter) -> Result<Option<String>> {
-        let stalled = |_| Error::new(format!("stalled with {} messages confirmed", meter.count()));
-        match self {
-            Self::Aftercommit(consumer) => {
-                timeout(STALLED, meter.done().cancelled()).await.map_err(stalled)?;
-                fixture.check_acknowledged().await?;
-                consumer.stop().await
-            }
+    pub(crate) async fn finish(mut self, fixture: &Fixture, meter: &Meter) -> Result<()> {
+        match &mut self {
+            Self::Consumer(_) | Self::Service(..) => meter.finished().await?,
             // Its workers end with the last message or with the error that stopped them.
-            Self::Plain(mut plain) => {
-                timeout(STALLED, plain.ended()).await.map_err(stalled)??;
-                fixture.check_acknowledged().await?;
-                plain.close().await?;
-                Ok(None)
+            Self::Plain(plain) => timeout(STALLED, plain.ended()).await.map_err(|_| meter.stalled())??,
+        }
+        fixture.check_acknowledged().await?;
+        match self {
+            Self::Consumer(consumer) => Ok(consumer.until(async {}).await?),
+            Self::Service(stop, task) => {
+                drop(stop);
+                Ok(task.await??)
             }
+            Self::Plain(plain) => plain.close().await,
         }
     }
 }
@@ -139,12 +133,10 @@ pub(crate) async fn run_consumer(
 ) -> Result<Run> {
     app::declare(&fixture).await?;
     let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
-        Ok(Started::Aftercommit(Box::new(
-            app::start_metered(fixture, build(fixture).await?, prefetch, meter).await?,
-        )))
+        app::start_metered(fixture, build(fixture).await?, prefetch, meter).await.map(Started::Consumer)
     };
-    let (run, dead_letters) = fill_and_drain(&mut fixture, messages, prefetch, start).await?;
-    fixture.close(dead_letters).await?;
+    let run = fill_and_drain(&mut fixture, messages, prefetch, start).await?;
+    fixture.close().await?;
     Ok(run)
 }
 
@@ -162,20 +154,36 @@ pub(crate) async fn run_pair<S, T>(
     }
 }
 
-/// Measures the rates of both sides in each round and prints the progress.
+/// [`compare`] for rates.
 pub(crate) async fn compare_rates<S: Copy>(
     rounds: usize,
     title: &str,
     sides: [S; 2],
     rate: impl AsyncFn(S) -> Result<f64>,
 ) -> Result<Vec<[f64; 2]>> {
-    let mut rates = Vec::with_capacity(rounds);
+    compare(rounds, title, Unit::PerSecond, sides, rate).await
+}
+
+/// Measures a figure of both sides in each round and prints the progress.
+pub(crate) async fn compare<S: Copy>(
+    rounds: usize,
+    title: &str,
+    unit: Unit,
+    sides: [S; 2],
+    figure: impl AsyncFn(S) -> Result<f64>,
+) -> Result<Vec<[f64; 2]>> {
+    let mut figures = Vec::with_capacity(rounds);
     for round in 1..=rounds {
-        let [a, b] = run_pair(round, sides, &rate).await?;
-        eprintln!("{title}: round {round} of {rounds}: {a:.0}/s ÷ {b:.0}/s = {:.2}", a / b);
-        rates.push([a, b]);
+        let [a, b] = run_pair(round, sides, &figure).await?;
+        eprintln!(
+            "{title}: round {round} of {rounds}: {} ÷ {} = {:.2}",
+            unit.format(a),
+            unit.format(b),
+            a / b
+        );
+        figures.push([a, b]);
     }
-    Ok(rates)
+    Ok(figures)
 }
 
 /// Measures a pair of runs per round and prints the progress.
@@ -186,22 +194,13 @@ pub(crate) async fn repeat(
 ) -> Result<Vec<[Run; 2]>> {
     let mut runs = Vec::with_capacity(rounds);
     for round in 1..=rounds {
-        let pair = measure(round).await?;
-        print_progress(title, round, rounds, pair);
-        runs.push(pair);
+        let [a, b] = measure(round).await?;
+        let rates = format!("{:.0}/s ÷ {:.0}/s = {:.2}", a.rate, b.rate, a.rate / b.rate);
+        let cpu = format!("{:.0} µs ÷ {:.0} µs of CPU per message", a.cpu, b.cpu);
+        eprintln!("{title}: round {round} of {rounds}: {rates}; {cpu}");
+        runs.push([a, b]);
     }
     Ok(runs)
-}
-
-fn print_progress(title: &str, round: usize, rounds: usize, [a, b]: [Run; 2]) {
-    eprintln!(
-        "{title}: round {round} of {rounds}: {:.0}/s ÷ {:.0}/s = {:.2}; {:.0} µs ÷ {:.0} µs of CPU per message",
-        a.rate,
-        b.rate,
-        a.rate / b.rate,
-        a.cpu,
-        b.cpu
-    );
 }
 
 impl Run {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +27,7 @@ impl Starts {
 
     /// Records a call with the messages that have these ids.
     pub(crate) fn record<'a>(&self, ids: impl IntoIterator<Item = &'a str>) {
-        let mut calls = self.calls();
+        let mut calls = self.calls.lock();
         let now = Instant::now();
         calls.extend(ids.into_iter().filter_map(payload::number).map(|number| (number, now)));
         if calls.len() >= self.expected {
@@ -38,7 +38,7 @@ impl Starts {
     /// Waits for the expected number of messages, and returns the times of the first and the last.
     pub(crate) async fn wait(&self) -> Result<[Instant; 2]> {
         let _ = timeout(STALLED, self.done.cancelled()).await;
-        let calls = self.calls();
+        let calls = self.calls.lock();
         match calls.get(..self.expected) {
             Some([(_, first), .., (_, last)]) => Ok([*first, *last]),
             _ => {
@@ -49,10 +49,6 @@ impl Starts {
 
     /// The number and the time of each message so far.
     pub(crate) fn all(&self) -> Vec<(u32, Instant)> {
-        self.calls().clone()
-    }
-
-    fn calls(&self) -> MutexGuard<'_, Vec<(u32, Instant)>> {
-        self.calls.lock()
+        self.calls.lock().clone()
     }
 }

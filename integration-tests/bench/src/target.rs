@@ -74,7 +74,7 @@ impl Product {
     }
 }
 
-/// Where the servers are.
+/// Where the servers are. It has no `Debug`, because the URLs hold passwords.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) postgres: PgConnectOptions,
@@ -302,13 +302,6 @@ pub(crate) fn variable(name: &str) -> Result<String> {
     std::env::var(name).map_err(|_| {
         Error::new(format!("{name} is not set: run `cargo xtask bench`, which starts the servers"))
     })
-}
-
-impl std::fmt::Debug for Target {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Not the URLs: they hold passwords.
-        f.debug_struct("Target").finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
-use aftercommit_core::{Destination, Message};
+use aftercommit_core::Destination;
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::PgOutbox;
 use futures_util::future::try_join_all;
@@ -35,11 +35,7 @@ struct Producer {
     next_number: AtomicU32,
 }
 
-pub(super) async fn with_wake_ups(target: &Target, options: &Options) -> Result<Option<Row>> {
-    // No broker takes part, so one measurement is enough.
-    if options.products.first() != Some(&target.product) {
-        return Ok(None);
-    }
+pub(super) async fn with_wake_ups(target: &Target, options: &Options) -> Result<Row> {
     let events = options.events / 5;
     let seconds = async |wakes_relays| run(target, events, wakes_relays).await;
     let mut rates = Vec::with_capacity(options.rounds);
@@ -52,7 +48,7 @@ pub(super) async fn with_wake_ups(target: &Target, options: &Options) -> Result<
         eprintln!("{TITLE}: round {round} of {}: {a:.0}/s ÷ {b:.0}/s = {:.2}", options.rounds, a / b);
         rates.push([a, b]);
     }
-    Ok(Some(Row::of_rates(TITLE, &rates, Some(0.95), None)))
+    Ok(Row::of_rates(TITLE, &rates, Some(0.95), None))
 }
 
 /// Returns the seconds that the appends took.
@@ -82,7 +78,7 @@ async fn run(target: &Target, events: u32, wakes_relays: bool) -> Result<f64> {
     if found != i64::from(events) {
         return Err(Error::new(format!("appended {events} events, but the outbox has {found}")));
     }
-    fixture.close(None).await?;
+    fixture.close().await?;
     Ok(seconds)
 }
 
@@ -93,8 +89,7 @@ impl Producer {
             if number >= self.events {
                 return Ok(());
             }
-            let message = Message::new(payload::body()).with_id(payload::id(number));
-            let event = Event::new(Destination::new("orders"), message)?;
+            let event = Event::new(Destination::new("orders"), payload::message(number))?;
             let mut transaction = connection.begin().await?;
             self.outbox.append(&mut transaction, &[event]).await?;
             transaction.commit().await?;

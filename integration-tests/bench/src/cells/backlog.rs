@@ -9,7 +9,6 @@
 //! miss. On MySQL the scan costs more, because its rows are sent to the relay, and claims and completions are synced to
 //! disk.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -49,7 +48,7 @@ async fn run(target: &Target, load: Load, aggregates: Aggregates, waiting: u32) 
     fixture.declare().await?;
     let published_sequences = fill(&mut fixture, waiting, aggregates).await?;
 
-    let meter = Arc::new(Meter::new(load.events as usize));
+    let meter = Meter::new(load.events);
     let relay = load.start(&fixture, &fixture.name, Mode::Publish, &meter).await?;
     // Starts the clock before the first claim ends, because its cost may depend on the backlog.
     meter.received();
@@ -58,13 +57,12 @@ async fn run(target: &Target, load: Load, aggregates: Aggregates, waiting: u32) 
         Some((took, _)) => (load.events, took),
         None => (u32::try_from(meter.count())?, meter.elapsed()),
     };
-    relay.shut_down();
-    relay.ended().await?;
+    relay.until(async {}).await?;
     if published == 0 {
         return Err(Error::new(format!("no event was published in {TIME_LIMIT:?}")));
     }
     verify(&fixture, &published_sequences.await?).await?;
-    fixture.close(None).await?;
+    fixture.close().await?;
     Ok(f64::from(published) / elapsed.as_secs_f64())
 }
 

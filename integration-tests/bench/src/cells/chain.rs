@@ -29,7 +29,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::plain::{self, Link, Loop, Shape, Work};
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::{STALLED, run_pair};
+use crate::rounds::{STALLED, compare};
 use crate::target::Target;
 use crate::{app, payload};
 
@@ -59,7 +59,7 @@ impl Handler<PgInbox> for Hop {
         let handled = app::apply(db, message).await?;
         match self {
             Self::Before(outbox, destination) => {
-                let next = Message::new(payload::body()).with_id(payload::id(number + 1));
+                let next = payload::message(number + 1);
                 outbox.append(db, &[Event::new(destination.clone(), next)?]).await?;
             }
             Self::Last(arrivals) => arrivals.send(Instant::now())?,
@@ -72,12 +72,7 @@ pub(super) async fn three_handlers(target: &Target, options: &Options) -> Result
     let shape = shape(options, 4, 1)?;
     let side =
         async |is_service| if is_service { service(target).await } else { direct(target, shape).await };
-    let mut medians = Vec::with_capacity(options.rounds);
-    for round in 1..=options.rounds {
-        let [a, b] = run_pair(round, [true, false], &side).await?;
-        eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
-        medians.push([a, b]);
-    }
+    let medians = compare(options.rounds, TITLE, Unit::Milliseconds, [true, false], side).await?;
     let note = format!("{SAMPLES} samples per run");
     Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &medians, Some(3.0), Some(1.5)) })
 }
@@ -85,7 +80,7 @@ pub(super) async fn three_handlers(target: &Target, options: &Options) -> Result
 /// The service keeps all its tables in the first fixture's schema.
 async fn service(target: &Target) -> Result<f64> {
     let mut fixtures = open_fixtures(target).await?;
-    let dead_letters = try_join_all(fixtures.iter().map(app::declare)).await?;
+    try_join_all(fixtures.iter().map(app::declare)).await?;
     let [first, second, third] = &mut fixtures;
     let store = app::store(target, &first.name, app::DEFAULT_POOL_LANES).await?;
     let before = |next: &Fixture| Hop::Before(store.outbox(), app::destination(next));
@@ -109,8 +104,8 @@ async fn service(target: &Target) -> Result<f64> {
     running.await??;
     let median = median?;
     first.verify_effects(HOPS * MESSAGES).await?;
-    for (fixture, dead_letters) in fixtures.into_iter().zip(dead_letters) {
-        fixture.close(Some(dead_letters)).await?;
+    for fixture in fixtures {
+        fixture.close().await?;
     }
     Ok(median)
 }
@@ -123,7 +118,7 @@ async fn direct(target: &Target, shape: Shape) -> Result<f64> {
     let links = [Link::Before(Arc::clone(second)), Link::Before(Arc::clone(third)), Link::Last(arrived)];
     let mut loops = Vec::new();
     for (fixture, link) in fixtures.iter().zip(links) {
-        let meter = Arc::new(Meter::new(MESSAGES as usize));
+        let meter = Meter::new(MESSAGES);
         loops.push(plain::start(target, &fixture.name, shape, &Work::Chain(link), &meter).await?);
     }
     let ended = try_join_all(loops.iter_mut().map(Loop::ended));
@@ -133,7 +128,7 @@ async fn direct(target: &Target, shape: Shape) -> Result<f64> {
     for fixture in fixtures {
         let mut fixture = Arc::into_inner(fixture).ok_or_else(|| Error::new("a worker is still running"))?;
         fixture.verify_effects(MESSAGES).await?;
-        fixture.close(None).await?;
+        fixture.close().await?;
     }
     Ok(median)
 }

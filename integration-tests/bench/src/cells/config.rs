@@ -8,7 +8,6 @@
 //! - `ordered-mysql`: the same with both sides on MySQL, where the id is the primary key.
 
 mod orders;
-mod program;
 
 use aftercommit_core::{Message, Outgoing};
 
@@ -24,7 +23,6 @@ use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
 use crate::{app, payload};
 pub(super) use orders::Orders;
-pub(super) use program::Program;
 
 #[derive(Clone, Copy)]
 enum Side {
@@ -67,11 +65,11 @@ pub(super) async fn ordered(target: &Target, options: &Options) -> Result<Row> {
 async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
     let mut orders = Orders::create(&fixture).await?;
-    let dead_letters = app::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     fill(&fixture, messages).await?;
     fixture.settle_database().await?;
     wait_until_idle().await?;
-    match side {
+    let mut consumer = match side {
         Side::Config { settings, .. } => {
             let config = format!(
                 r#"{settings}
@@ -80,21 +78,17 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
                 params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#,
                 fixture.name
             );
-            let mut program = Program::spawn(&fixture, &config)?;
-            orders.until_written(messages, || program.check_running()).await?;
-            program.shut_down()?;
+            ChildConsumer::spawn_cli(&fixture, &config)?
         }
-        Side::Rust => {
-            let mut child = ChildConsumer::spawn(&fixture, Work::Order)?;
-            orders.until_written(messages, || child.check_running()).await?;
-            child.shut_down()?;
-        }
-    }
+        Side::Rust => ChildConsumer::spawn(&fixture, Work::Order)?,
+    };
+    orders.until_written(messages, &mut consumer).await?;
+    consumer.shut_down()?;
     let (ids, seconds) = orders.finish(messages).await?;
     if matches!(side, Side::Config { checks_order: true, .. }) {
         check_order(ids.iter().map(|id| (&fixture.name, payload::number(id).map_or(-1, i64::from))))?;
     }
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     Ok(f64::from(messages) / seconds)
 }
 

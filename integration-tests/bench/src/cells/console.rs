@@ -118,10 +118,6 @@ impl Client {
 }
 
 pub(super) async fn large_database(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    // The console uses no broker, so one measurement is enough.
-    if options.products.first() != Some(&target.product) {
-        return Ok(Vec::new());
-    }
     let [large, tenth, small] = SIZES.map(|(_, rows)| format!("bench_console_{}_{rows}", std::process::id()));
     let stores = [
         app::store(target, &large, 2).await?,

@@ -4,7 +4,6 @@
 //! rows, chosen by a hash of its id. The rows' sum must equal the number of inbox records.
 
 use std::hash::{DefaultHasher, Hasher as _};
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Failure;
@@ -53,7 +52,8 @@ async fn run(target: &Target, shape: Shape, messages: u32) -> Result<f64> {
     fixture.fill(messages).await?;
     fixture.settle_database().await?;
 
-    let (meter, measured) = (Arc::new(Meter::new(messages as usize)), CancellationToken::new());
+    let meter = Meter::new(messages);
+    let measured = CancellationToken::new();
     let store = app::store(target, &fixture.name, shape.connections).await?;
     let consumer = updating(store, measured.clone()).lanes(shape.connections).max_batch(shape.batch);
     let running = app::start_metered(&fixture, consumer, shape.prefetch, &meter).await?;
@@ -72,7 +72,8 @@ async fn run(target: &Target, shape: Shape, messages: u32) -> Result<f64> {
     } else {
         return Err(Error::new(format!("{messages} messages were acknowledged, but the sum is {applied}")));
     }
-    fixture.close(running.stop().await?).await?;
+    running.until(async {}).await?;
+    fixture.close().await?;
     Ok(f64::from(applied) / elapsed.as_secs_f64())
 }
 

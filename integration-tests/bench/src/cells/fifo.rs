@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Message, Outgoing};
+use aftercommit_core::Outgoing;
 use aftercommit_inbox::{Consumer, handler_fn};
 
 use crate::error::Result;
@@ -23,21 +23,18 @@ const KEYS: u32 = 200;
 const LANES: usize = 8;
 const HANDLER_TIME: Duration = Duration::from_millis(50);
 
-pub(super) async fn against_normal(target: &Target, options: &Options) -> Result<Option<Row>> {
-    if target.product != Product::RocketMq {
-        return Ok(None);
-    }
+pub(super) async fn against_normal(target: &Target, options: &Options) -> Result<Row> {
     let side = async |is_fifo| run(target, is_fifo, options.messages / 10).await;
     let rates = compare_rates(options.rounds, TITLE, [true, false], side).await?;
-    Ok(Some(Row::of_rates(TITLE, &rates, Some(0.7), None)))
+    Ok(Row::of_rates(TITLE, &rates, Some(0.7), None))
 }
 
 async fn run(target: &Target, is_fifo: bool, messages: u32) -> Result<f64> {
     let target = target.with_query(Product::RocketMq, &format!("fifo={is_fifo}"));
     let mut fixture = Fixture::open(&target).await?;
-    let dead_letters = app::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     let outgoing = |number| {
-        let message = Message::new(payload::body()).with_id(payload::id(number));
+        let message = payload::message(number);
         Outgoing::new(app::destination(&fixture), message.with_key(format!("key-{}", number % KEYS)))
     };
     app::publish_all(&fixture, (0..messages).map(outgoing)).await?;
@@ -49,13 +46,13 @@ async fn run(target: &Target, is_fifo: bool, messages: u32) -> Result<f64> {
     let consumer = Consumer::new(app::store(&target, &fixture.name, LANES).await?, handler).lanes(LANES);
     let running = app::start_unmetered(&fixture, consumer).await?;
     let rate = progress.measure().await?;
-    running.stop().await?;
+    running.until(async {}).await?;
 
     let numbers = progress.numbers();
     if is_fifo {
         check_order(numbers.iter().map(|number| (number % KEYS, i64::from(number / KEYS))))?;
     }
     fixture.verify_effects(u32::try_from(numbers.len())?).await?;
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     Ok(rate)
 }

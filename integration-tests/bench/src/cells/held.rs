@@ -4,13 +4,9 @@
 //! would. Each run then publishes 100,000 more: plain ones, or the next of those aggregates. The clock runs from the first
 //! publish to the last confirmation, and the aggregates' order is verified at the broker.
 
-use std::sync::Arc;
-
-use tokio::time::timeout;
-
 use super::backlog::verify;
 use crate::app;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::metered::Mode;
@@ -18,7 +14,7 @@ use crate::options::Options;
 use crate::payload::body;
 use crate::relay::{Aggregates, Load, Outbox, Side, Variant};
 use crate::report::Row;
-use crate::rounds::{STALLED, compare_rates};
+use crate::rounds::compare_rates;
 use crate::snapshot::{SCHEMA, Snapshot};
 use crate::target::Target;
 
@@ -29,10 +25,8 @@ const CLAIM: &str = "UPDATE outbox_events SET status = 'processing', claim_token
 const MARK: &str = "UPDATE outbox_events SET status = 'published', published_at = now(), claim_token = NULL, locked_until = NULL";
 
 pub(super) async fn beside_snapshot(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    let (snapshot, load) = (
-        Snapshot::open(target).await?,
-        Load { events: options.events.next_multiple_of(AGGREGATES), ..Load::of(options) },
-    );
+    let snapshot = Snapshot::open(target).await?;
+    let load = Load { events: options.events.next_multiple_of(AGGREGATES), ..Load::of(options) };
     let earlier = load.events.saturating_mul(10);
     // An aggregate's events are indexed by destination, so the sequenced runs beside the snapshot share a queue.
     let shared = Fixture::open(&snapshot.target).await?;
@@ -62,11 +56,11 @@ pub(super) async fn beside_snapshot(target: &Target, options: &Options) -> Resul
             let rate = drain(&fixture, &fixture.name, load).await?;
             verify_after(&fixture, &fixture.name, 0).await.map(|()| rate)?
         };
-        fixture.close(None).await.map(|()| rate)
+        fixture.close().await.map(|()| rate)
     };
     let sequenced_rates = compare_rates(options.rounds, &sequenced, [true, false], rate).await?;
     verify_after(&shared, SCHEMA, earlier / AGGREGATES).await?;
-    shared.close(None).await?;
+    shared.close().await?;
     snapshot.close().await?;
     let rows = [("plain", plain, plain_rates), ("sequenced", sequenced, sequenced_rates)];
     Ok(rows.map(|(part, title, rates)| Row::of_rates(&title, &rates, Some(0.5), Some(0.9)).part(part)).into())
@@ -77,14 +71,12 @@ async fn drain(fixture: &Fixture, schema: &str, load: Load) -> Result<f64> {
     let mut outbox = Outbox::open(&fixture.target, schema).await?;
     outbox.append_sequenced(load.events, Aggregates::Interleaved(AGGREGATES), fixture).await?;
     outbox.analyse().await?;
-    let meter = Arc::new(Meter::new(load.events as usize));
+    let meter = Meter::new(load.events);
     let relay = load.start(fixture, schema, Mode::Publish, &meter).await?;
-    let _ = timeout(STALLED, meter.done().cancelled()).await;
-    relay.shut_down();
-    relay.ended().await?;
-    let (took, _) =
-        meter.took().ok_or_else(|| Error::new(format!("stalled with {} events published", meter.count())))?;
-    Ok(f64::from(load.events) / took.as_secs_f64())
+    let rate = meter.rate().await;
+    // If the relay has failed, its error says more than the stall.
+    relay.until(async {}).await?;
+    rate
 }
 
 async fn verify_after(fixture: &Fixture, schema: &str, sequence: u32) -> Result<()> {

@@ -8,18 +8,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use aftercommit_core::{Message, MessageId, Subscription};
+use aftercommit_core::{MessageId, Subscription};
 use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_inbox::{Consumer, InboxStore as _, handler_fn};
-use tokio::time::timeout;
 
 use super::throughput::shape;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::report::Row;
-use crate::rounds::{STALLED, compare_rates};
+use crate::rounds::compare_rates;
 use crate::snapshot::{SCHEMA, Snapshot};
 use crate::target::Target;
 use crate::{app, payload};
@@ -31,14 +30,14 @@ pub(super) async fn beside_snapshot(target: &Target, options: &Options, keys: u3
     let (snapshot, earlier) = (Snapshot::open(target).await?, u64::from(options.messages) * 500 / 3);
     // Rows are indexed by source, so the runs beside the snapshot share a queue.
     let mut shared = Fixture::open(&snapshot.target).await?;
-    let dead_letters = app::declare(&shared).await?;
+    app::declare(&shared).await?;
     age(&snapshot, &Scope::of(&subscription(&shared, options)?), earlier, keys).await?;
     let of_keys = if keys == 0 { String::new() } else { format!(" of {keys} keys") };
     let title = format!("stored retries{of_keys} after {earlier} beside an open snapshot ÷ without one");
     let (messages, handled) = (options.messages * 3, AtomicU32::new(0));
     let rate = async |is_held| {
         let mut fixture = Fixture::open(target).await?;
-        let dead_letters = app::declare(&fixture).await?;
+        app::declare(&fixture).await?;
         fixture.settle_database().await?;
         let rate = if is_held {
             let first = handled.fetch_add(messages, Ordering::Relaxed);
@@ -47,11 +46,11 @@ pub(super) async fn beside_snapshot(target: &Target, options: &Options, keys: u3
             let rate = drain(&fixture, &fixture.name, options, 0..messages, keys).await?;
             fixture.verify_effects(messages).await.map(|_| rate)?
         };
-        fixture.close(Some(dead_letters)).await.map(|()| rate)
+        fixture.close().await.map(|()| rate)
     };
     let rates = compare_rates(options.rounds, &title, [true, false], rate).await?;
     shared.verify_effects(handled.into_inner()).await?;
-    shared.close(Some(dead_letters)).await?;
+    shared.close().await?;
     snapshot.close().await?;
     Ok(Row::of_rates(&title, &rates, Some(0.5), Some(0.9)))
 }
@@ -104,7 +103,7 @@ async fn drain(
     let subscription = subscription(fixture, options)?;
     let scope = Scope::of(&subscription);
     let mut records = Vec::from_iter(numbers.clone().map(|number| {
-        let mut message = Message::new(payload::body()).with_id(payload::id(number));
+        let mut message = payload::message(number);
         message.key = payload::key(number, keys).map(Into::into);
         Record::new(&scope, Arc::new(message), MessageId::new(payload::id(number)).ok())
     }));
@@ -113,7 +112,7 @@ async fn drain(
     for records in records.chunks(500) {
         table.enqueue(&scope, records).await?;
     }
-    let meter = Arc::new(Meter::new(records.len()));
+    let meter = Meter::new(numbers.end - numbers.start);
     let handled = Arc::clone(&meter);
     let handler = handler_fn(move |db, message| {
         let meter = Arc::clone(&handled);
@@ -122,9 +121,8 @@ async fn drain(
     });
     let consumer =
         app::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &meter).await?;
-    let _ = timeout(STALLED, meter.done().cancelled()).await;
-    consumer.stop().await?;
-    let (took, _) =
-        meter.took().ok_or_else(|| Error::new(format!("stalled with {} messages handled", meter.count())))?;
-    Ok(f64::from(numbers.end - numbers.start) / took.as_secs_f64())
+    let rate = meter.rate().await;
+    // If the consumer has failed, its error says more than the stall.
+    consumer.until(async {}).await?;
+    rate
 }

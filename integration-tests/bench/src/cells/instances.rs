@@ -45,7 +45,7 @@ pub(super) async fn scaling(target: &Target, options: &Options) -> Result<Row> {
 
 async fn run(target: &Target, operator: Option<&Operator>, instances: u32, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = app::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     let (progress, mut consumers) = (Progress::new(messages), Vec::new());
     for _ in 0..instances {
         let progress = Arc::clone(&progress);
@@ -63,9 +63,9 @@ async fn run(target: &Target, operator: Option<&Operator>, instances: u32, messa
     fixture.fill(messages).await?;
     wait_until_idle().await?;
     let rate = progress.measure().await?;
-    try_join_all(running.into_iter().map(app::RunningConsumer::stop)).await?;
+    try_join_all(running.into_iter().map(|running| running.until(async {}))).await?;
     fixture.verify_effects(u32::try_from(progress.numbers().len())?).await?;
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     Ok(rate)
 }
 

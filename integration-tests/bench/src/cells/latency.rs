@@ -3,12 +3,11 @@
 //! A consumer with default settings, against 4 plain connections, receives 1,200 messages at 100 a second after 50 to warm
 //! up. Each is timed from before its publish to its acknowledgement.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::throughput::shape;
+use super::throughput::{PLAIN, shape};
 use crate::app::Workload;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
@@ -29,7 +28,7 @@ type Percentiles = [f64; 2];
 
 pub(super) async fn slow_stream(target: &Target, options: &Options) -> Result<Row> {
     let samples = options.messages / 5;
-    let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
+    let plain = Side { variant: PLAIN, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
     let aftercommit = Side { variant: Variant::Aftercommit(Workload::Defaults), ..plain };
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
@@ -49,7 +48,7 @@ async fn run(target: &Target, side: Side) -> Result<Percentiles> {
     let mut fixture = Fixture::open(target).await?;
     side.declare(&fixture).await?;
     fixture.settle().await?;
-    let meter = Arc::new(Meter::with_moments(side.messages as usize));
+    let meter = Meter::with_moments(side.messages);
     let started = side.start(&fixture, &meter).await?;
     let mut ticks = interval(Duration::from_secs(1) / MESSAGES_PER_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -65,9 +64,9 @@ async fn run(target: &Target, side: Side) -> Result<Percentiles> {
         ticks.tick().await;
         fixture.publish(number).await?;
     }
-    let dead_letters = started.finish(&fixture, &meter).await?;
+    started.finish(&fixture, &meter).await?;
     fixture.verify(side.messages, side.shape.prefetch).await?;
-    fixture.close(dead_letters).await?;
+    fixture.close().await?;
     let mut waits: Vec<u64> = meter
         .moments()
         .into_iter()

@@ -46,16 +46,8 @@ pub(super) async fn bodies(target: &Target, options: &Options) -> Result<Vec<Row
 }
 
 pub(super) async fn partitions(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    if !matches!(target.product, Product::Kafka | Product::Pulsar) {
-        return Ok(Vec::new());
-    }
-    rows(
-        target,
-        options,
-        "messages of 1 kB in 100 partitions",
-        Backlog { messages: 60_000, bytes: 1000, partitions: 100 },
-    )
-    .await
+    let backlog = Backlog { messages: 60_000, bytes: 1000, partitions: 100 };
+    rows(target, options, "messages of 1 kB in 100 partitions", backlog).await
 }
 
 async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) -> Result<Vec<Row>> {
@@ -77,7 +69,7 @@ async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) ->
 /// The peak of a new process, in MiB.
 async fn peak(target: &Target, backlog: Backlog) -> Result<f64> {
     let fixture = Fixture::open(target).await?;
-    let dead_letters = fill(&fixture, backlog).await?;
+    fill(&fixture, backlog).await?;
     drop(app::store(target, &fixture.name, 1).await?);
     let (mut database, mut consumer) = (target.connect().await?, ChildConsumer::spawn(&fixture, Work::Wait)?);
     let count = format!("SELECT count(*) FROM {}.inbox_messages", fixture.name);
@@ -89,13 +81,13 @@ async fn peak(target: &Target, backlog: Backlog) -> Result<f64> {
     }
     let peak = consumer.peak_memory()?;
     consumer.shut_down()?;
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     eprintln!("  {handled} of {} handled", backlog.messages);
     if handled == 0 { Err(Error::new("the consumer handled no message")) } else { Ok(peak) }
 }
 
-/// Declares the subscription and publishes the backlog. Returns the name of the dead-letter queue.
-async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
+/// Declares the subscription and publishes the backlog.
+async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<()> {
     let (mut target, name) =
         (fixture.target.with_query(Product::Kafka, "max_message_size=11000000"), &*fixture.name);
     match target.product {
@@ -111,8 +103,8 @@ async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
         }
         _ => {}
     }
-    let (broker, subscription) = (app::broker(&target, name).await?, app::subscription(name)?);
-    broker.declare(&subscription).await?;
+    let broker = app::broker(&target, name).await?;
+    app::declare_on(fixture, &*broker).await?;
     let to = app::destination(fixture);
     let (publisher, message) = (broker.publisher().await?, Message::new(vec![b'x'; backlog.bytes]));
     let publish = |number| {
@@ -124,10 +116,6 @@ async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
         publisher.publish(Outgoing::new(to.clone(), message))
     };
     let in_flight = (1_000_000 / backlog.bytes).max(1);
-    stream::iter(0..backlog.messages)
-        .map(publish)
-        .buffer_unordered(in_flight)
-        .try_for_each(async |_| Ok(()))
-        .await?;
-    Ok(app::dead_letters(&target, &*broker, &subscription))
+    let publishes = stream::iter(0..backlog.messages).map(publish);
+    Ok(publishes.buffer_unordered(in_flight).try_for_each(async |_| Ok(())).await?)
 }

@@ -7,8 +7,9 @@
 use aftercommit_core::{Message, Outgoing};
 use serde_json::json;
 
-use super::config::{Orders, Program};
+use super::config::Orders;
 use super::throughput::remote_plain;
+use crate::child::ChildConsumer;
 use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::options::Options;
@@ -35,18 +36,15 @@ async fn rate(target: &Target, events: u32) -> Result<f64> {
     let fixture = Fixture::open(target).await?;
     let (mut orders, name) = (Orders::create(&fixture).await?, &fixture.name);
     app::broker(target, name).await?.declare(&app::subscription(name)?.ordered()).await?;
-    app::publish_all(
-        &fixture,
-        (0..events).map(|number| Outgoing::new(app::destination(&fixture), event(number))),
-    )
-    .await?;
+    let outgoing = |number| Outgoing::new(app::destination(&fixture), event(number));
+    app::publish_all(&fixture, (0..events).map(outgoing)).await?;
     wait_until_idle().await?;
-    let mut program = Program::spawn(&fixture, &format!("mirror = '{name}.orders'"))?;
-    orders.until_written(events, || program.check_running()).await?;
+    let mut program = ChildConsumer::spawn_cli(&fixture, &format!("mirror = '{name}.orders'"))?;
+    orders.until_written(events, &mut program).await?;
     program.shut_down()?;
     let inserts = (0..events).filter(|number| updated_by(*number).is_none()).count();
     let (_, seconds) = orders.finish(u32::try_from(inserts)?).await?;
-    fixture.close(None).await?;
+    fixture.close().await?;
     Ok(f64::from(events.saturating_sub(BATCH)) / seconds)
 }
 

@@ -65,7 +65,7 @@ async fn compare(
 async fn run(target: &Target, messages: u32, guarantee: Guarantee, side: Side) -> Result<Run> {
     let mut fixture = Fixture::open(target).await?;
     match side {
-        Side::Aftercommit => drop(app::declare(&fixture).await?),
+        Side::Aftercommit => app::declare(&fixture).await?,
         Side::Plain => fixture.declare().await?,
     }
     // Also migrated for the baseline, so that the application claims in the same table on both sides.
@@ -78,9 +78,9 @@ async fn run(target: &Target, messages: u32, guarantee: Guarantee, side: Side) -
         Side::Aftercommit => start_consumer(fixture, store, guarantee, &url, meter).await,
         Side::Plain => start_plain(fixture, &url, meter).await,
     };
-    let (run, dead_letters) = fill_and_drain(&mut fixture, messages, PREFETCH, start).await?;
+    let run = fill_and_drain(&mut fixture, messages, PREFETCH, start).await?;
     application.verify(messages)?;
-    fixture.close(dead_letters).await?;
+    fixture.close().await?;
     Ok(run)
 }
 
@@ -98,15 +98,13 @@ async fn start_consumer(
     };
     let consumer = consumer.lanes(CALLS.into()).circuit_breaker();
     let subscription = app::subscription(&fixture.name)?.with_prefetch(PREFETCH)?.failures_in_database();
-    let running = app::subscribe(fixture, consumer, subscription, meter).await?;
-    Ok(Started::Aftercommit(Box::new(running)))
+    app::subscribe(fixture, consumer, subscription, meter).await.map(Started::Consumer)
 }
 
 async fn start_plain(fixture: &Fixture, url: &str, meter: &Arc<Meter>) -> Result<Started> {
     let shape = Shape { connections: CALLS.into(), prefetch: PREFETCH, batch: 1 };
     let work = Work::Post(Box::new(Poster::new(url)?));
-    let running = plain::start(&fixture.target, &fixture.name, shape, &work, meter).await?;
-    Ok(Started::Plain(Box::new(running)))
+    plain::start(&fixture.target, &fixture.name, shape, &work, meter).await.map(Started::Plain)
 }
 
 /// The note has no number of commits, because the fixture counts only those of the application.

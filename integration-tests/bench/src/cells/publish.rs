@@ -14,7 +14,6 @@ use crate::options::Options;
 use crate::process::peak_memory;
 use crate::report::{Row, Unit};
 use crate::rounds::run_pair;
-use crate::target::Target;
 
 const LONG: u32 = 1_000_000;
 const SHORT: u32 = LONG / 10;
@@ -32,11 +31,7 @@ struct Cost {
     seconds: f64,
 }
 
-/// Uses no server, so it runs with the first broker only.
-pub(super) async fn long_file(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    if options.products.first() != Some(&target.product) {
-        return Ok(Vec::new());
-    }
+pub(super) async fn long_file(options: &Options) -> Result<Vec<Row>> {
     let mut costs = Vec::new();
     for round in 1..=options.rounds {
         costs.push(run_pair(round, [LONG, SHORT], publish).await?);

@@ -46,13 +46,13 @@ pub(super) async fn after_kill(target: &Target, options: &Options) -> Result<Row
 /// The rates after and before the kill; `None` if the backlog did not outlast both windows.
 async fn run(target: &Target, backlog: u32) -> Result<Option<[f64; 2]>> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = app::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     fixture.fill(backlog).await?;
     fixture.settle_database().await?;
     let mut db = PgConnection::connect_with(&fixture.postgres()).await?;
     let rates = kill_and_restart(&fixture, &mut db, backlog).await?;
     verify(&mut db).await?;
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     Ok(rates)
 }
 

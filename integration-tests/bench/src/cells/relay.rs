@@ -62,7 +62,7 @@ pub(super) async fn published(target: &Target, options: &Options) -> Result<Row>
     let title = format!("with {} published events ÷ without", options.rows);
     let sides = [Variant::Beside(&full.name), Variant::Relays(1)];
     let row = compare(target, options, &title, sides, [Some(0.9), None]).await?;
-    full.close(None).await?;
+    full.close().await?;
     Ok(row)
 }
 
@@ -75,8 +75,8 @@ pub(super) async fn scheduled(target: &Target, options: &Options) -> Result<Row>
     // Both outboxes keep the events of earlier rounds.
     let sides = [Variant::Beside(&full.name), Variant::Beside(&empty.name)];
     let row = compare(target, options, &title, sides, [Some(0.9), Some(1.0)]).await?;
-    full.close(None).await?;
-    empty.close(None).await?;
+    full.close().await?;
+    empty.close().await?;
     Ok(row)
 }
 

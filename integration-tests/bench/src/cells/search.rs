@@ -15,7 +15,7 @@ use crate::app;
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::run_pair;
+use crate::rounds::compare;
 use crate::target::Target;
 
 const SIZES: [i32; 3] = [1_000_000, 100_000, 1_000];
@@ -54,10 +54,6 @@ fn queries() -> [(&'static str, &'static str, DeadLetterFilter, usize); 6] {
 }
 
 pub(super) async fn many_dead_letters(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    // No broker takes part, so one measurement is enough.
-    if options.products.first() != Some(&target.product) {
-        return Ok(Vec::new());
-    }
     let [large, tenth, small] = SIZES.map(|rows| format!("bench_search_{}_{rows}", std::process::id()));
     let stores = [
         app::store(target, &large, 1).await?,
@@ -77,17 +73,11 @@ async fn measure(stores: &[PgInbox; 3], rounds: usize) -> Result<Vec<Row>> {
     }
     let mut rows = Vec::new();
     for (name, title, filter, expected) in queries() {
-        let (query, mut runs) = (Query::new(filter), Vec::new());
+        let query = Query::new(filter);
         let (baseline, limit) = if name == "value" { (1, LINEAR) } else { (2, 2.0) };
-        for round in 1..=rounds {
-            runs.push(
-                run_pair(round, [&stores[0], &stores[baseline]], async |store| {
-                    time(store, &query, expected).await
-                })
-                .await?,
-            );
-        }
         let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[baseline]);
+        let side = async |size: usize| time(&stores[size], &query, expected).await;
+        let runs = compare(rounds, &title, Unit::Milliseconds, [0, baseline], side).await?;
         rows.push(Row::new(&title, Unit::Milliseconds, &runs, Some(limit), None).part(name));
     }
     Ok(rows)

@@ -27,20 +27,17 @@ const SLOW_CALL: Duration = Duration::from_millis(500);
 /// The time for the slow key to fill the prefetch before the other messages arrive.
 const LEAD: Duration = Duration::from_secs(2);
 
-pub(super) async fn other_partitions(target: &Target, options: &Options) -> Result<Option<Row>> {
-    if target.product != Product::Kafka {
-        return Ok(None);
-    }
+pub(super) async fn other_partitions(target: &Target, options: &Options) -> Result<Row> {
     let target = target.with_query(Product::Kafka, "partitions=4");
     let side = async |slow_messages| run(&target, slow_messages, options.messages).await;
     // The baseline's single slow message shows that the consumer has its partitions, and ends during the lead.
     let rates = compare_rates(options.rounds, TITLE, [SLOW_MESSAGES, 1], side).await?;
-    Ok(Some(Row::of_rates(TITLE, &rates, Some(0.6), Some(0.9))))
+    Ok(Row::of_rates(TITLE, &rates, Some(0.6), Some(0.9)))
 }
 
 async fn run(target: &Target, slow_messages: u32, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = app::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     let (progress, receiving, measured) =
         (Progress::new(messages), CancellationToken::new(), CancellationToken::new());
     let shared = (Arc::clone(&progress), receiving.clone(), measured.clone());
@@ -60,19 +57,18 @@ async fn run(target: &Target, slow_messages: u32, messages: u32) -> Result<f64> 
     let running = app::start_unmetered(&fixture, Consumer::new(store, handler)).await?;
     fixture.settle_database().await?;
 
-    let message = |number| Message::new(payload::body()).with_id(payload::id(number));
     let partition = |index: u32| Destination::new(&fixture.name).with_routing_key(index.to_string());
-    let slow = |number| Outgoing::new(partition(0), message(messages + number).with_key("slow"));
+    let slow = |number| Outgoing::new(partition(0), payload::message(messages + number).with_key("slow"));
     app::publish_all(&fixture, (0..slow_messages).map(slow)).await?;
     timeout(STALLED, receiving.cancelled()).await.map_err(|_| Error::new("no message was delivered"))?;
     sleep(LEAD).await;
-    let other = |number| Outgoing::new(partition(1 + number % 3), message(number));
+    let other = |number| Outgoing::new(partition(1 + number % 3), payload::message(number));
     app::publish_all(&fixture, (0..messages).map(other)).await?;
 
     let rate = progress.measure().await?;
     measured.cancel();
-    running.stop().await?;
+    running.until(async {}).await?;
     fixture.verify_effects(u32::try_from(progress.numbers().len())?).await?;
-    fixture.close(Some(dead_letters)).await?;
+    fixture.close().await?;
     Ok(rate)
 }

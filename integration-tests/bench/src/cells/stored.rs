@@ -17,16 +17,15 @@ use aftercommit_inbox::dead_letters::{Bulk, Query, StoredFailures};
 use aftercommit_inbox::driver::failures::{Record, Scope};
 use aftercommit_inbox::{Consumer, InboxStore as _, handler_fn};
 use aftercommit_sql::PgInbox;
-use tokio::time::timeout;
 
 use super::throughput::{row, shape};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
 use crate::process::wait_until_idle;
 use crate::report::Row;
-use crate::rounds::{Run, STALLED, Started, fill_and_drain, repeat, run_pair};
+use crate::rounds::{Run, Started, fill_and_drain, repeat, run_pair};
 use crate::target::{Product, Target};
 use crate::{app, payload};
 
@@ -82,16 +81,16 @@ async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
     if side == Side::Waiting {
         fill_waiting(&store, &Scope::of(&subscription)).await?;
     }
-    let (run, dead_letters) = if side == Side::Replay {
+    let run = if side == Side::Replay {
         fail_and_replay(&mut fixture, store, subscription, messages).await?
     } else {
         let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
             let consumer = app::inserting(store).lanes(LANES);
-            Ok(Started::Aftercommit(Box::new(app::subscribe(fixture, consumer, subscription, meter).await?)))
+            app::subscribe(fixture, consumer, subscription, meter).await.map(Started::Consumer)
         };
         fill_and_drain(&mut fixture, messages, prefetch, start).await?
     };
-    fixture.close(dead_letters).await?;
+    fixture.close().await?;
     Ok(run)
 }
 
@@ -118,8 +117,8 @@ async fn fail_and_replay(
     store: PgInbox,
     subscription: Subscription,
     messages: u32,
-) -> Result<(Run, Option<String>)> {
-    let [failed, replayed] = [(); 2].map(|()| Arc::new(Meter::new(messages as usize)));
+) -> Result<Run> {
+    let [failed, replayed] = [(); 2].map(|()| Meter::new(messages));
     let is_fixed = Arc::new(AtomicBool::new(false));
     let shared = (Arc::clone(&is_fixed), Arc::clone(&replayed));
     let handler = handler_fn(move |db, message| {
@@ -136,14 +135,12 @@ async fn fail_and_replay(
     let (failures, prefetch) = (StoredFailures::new(&store), subscription.prefetch.unwrap_or_default());
     let consumer =
         app::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &failed).await?;
-    timeout(STALLED, failed.done().cancelled())
-        .await
-        .map_err(|_| Error::new("stalled while dead-lettering"))?;
+    failed.finished().await?;
     fixture.settle_database().await?;
     wait_until_idle().await?;
     is_fixed.store(true, Ordering::Release);
     replayed.received();
     failures.run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await?;
-    let dead_letters = Started::Aftercommit(Box::new(consumer)).finish(fixture, &replayed).await?;
-    Ok((Run::of(&replayed, messages, fixture.verify(messages, prefetch).await?)?, dead_letters))
+    Started::Consumer(consumer).finish(fixture, &replayed).await?;
+    Run::of(&replayed, messages, fixture.verify(messages, prefetch).await?)
 }

@@ -16,12 +16,13 @@
 use crate::app::Workload;
 use crate::error::{Error, Result};
 use crate::options::Options;
-use crate::plain::Shape;
+use crate::plain::{Shape, Writes};
 use crate::report::{Figure, Row};
 use crate::rounds::{Run, Side, Variant, repeat, run_pair};
 use crate::target::{Product, Target};
 
 const AFTERCOMMIT: Variant = Variant::Aftercommit(Workload::Insert);
+pub(super) const PLAIN: Variant = Variant::Plain(Writes::SetBased);
 
 /// The prefetch is the consumer's default for 16 lanes or for batches, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
@@ -33,11 +34,8 @@ pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Resu
 /// One message per transaction on both sides.
 pub(super) async fn one(target: &Target, options: &Options) -> Result<Row> {
     let title = "one message per transaction, 16 connections ÷ plain";
-    let aftercommit =
-        Side { variant: AFTERCOMMIT, shape: shape(options, 16, 1)?, messages: options.messages };
-    let runs =
-        compare(target, options, title, [aftercommit, Side { variant: Variant::Plain, ..aftercommit }])
-            .await?;
+    let plain = Side { variant: PLAIN, shape: shape(options, 16, 1)?, messages: options.messages };
+    let runs = compare(target, options, title, [Side { variant: AFTERCOMMIT, ..plain }, plain]).await?;
     Ok(row(title, &runs, Some(0.9), Some(1.2)))
 }
 
@@ -51,16 +49,15 @@ pub(super) async fn remote(target: &Target, options: &Options) -> Result<Row> {
 
 /// The baseline of the cells with a remote database.
 pub(super) fn remote_plain(options: &Options) -> Result<Side> {
-    Ok(Side { variant: Variant::Plain, shape: shape(options, 16, 1)?, messages: options.messages * 2 / 3 })
+    Ok(Side { variant: PLAIN, shape: shape(options, 16, 1)?, messages: options.messages * 2 / 3 })
 }
 
 /// Shared transactions on both sides, with one write per message.
 pub(super) async fn batch_loop(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)` ÷ hand-written batches of 50";
     let [aftercommit, _] = batched_and_plain(options)?;
-    let runs =
-        compare(target, options, title, [aftercommit, Side { variant: Variant::PlainShared, ..aftercommit }])
-            .await?;
+    let plain = Side { variant: Variant::Plain(Writes::PerMessage), ..aftercommit };
+    let runs = compare(target, options, title, [aftercommit, plain]).await?;
     Ok(row(title, &runs, Some(0.85), Some(1.1)))
 }
 
@@ -76,7 +73,7 @@ fn batched_and_plain(options: &Options) -> Result<[Side; 2]> {
     let batched =
         Side { variant: AFTERCOMMIT, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
     let shape = Shape { connections: 16, batch: 1, ..batched.shape };
-    Ok([batched, Side { variant: Variant::Plain, shape, messages: options.messages }])
+    Ok([batched, Side { variant: PLAIN, shape, messages: options.messages }])
 }
 
 /// Set-based statements on both sides.
@@ -84,7 +81,7 @@ pub(super) async fn set(target: &Target, options: &Options) -> Result<Row> {
     let title = "batch handler ÷ plain-batch";
     // Kafka is several times faster here, and a run of under a second would mostly measure its start.
     let messages = options.messages * if target.product == Product::Kafka { 20 } else { 5 };
-    let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 100)?, messages };
+    let plain = Side { variant: PLAIN, shape: shape(options, 4, 100)?, messages };
     let aftercommit = Side { variant: Variant::Aftercommit(Workload::InsertBatch), ..plain };
     let runs = compare(target, options, title, [aftercommit, plain]).await?;
     Ok(row(title, &runs, Some(0.85), Some(1.1)))

@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn cumulative_ack_counts_once_all_earlier_acks_have_returned() {
-        let meter = Arc::new(Meter::new(3));
+        let meter = Meter::new(3);
         let tally = Tally::new(Arc::clone(&meter), Settlement::UpTo);
         let numbers = [tally.deliver(0), tally.deliver(0), tally.deliver(0)];
         let acked = |number: i64| tally.acked(number, tally.ack_number(), 0, Settled::Staged);
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn confirmed_individual_ack_counts_immediately() {
-        let meter = Arc::new(Meter::new(2));
+        let meter = Meter::new(2);
         let tally = Tally::new(Arc::clone(&meter), Settlement::Each);
         tally.deliver(0);
         tally.acked(tally.deliver(0), tally.ack_number(), 0, Settled::Confirmed);
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn staged_individual_ack_counts_when_a_later_ack_is_confirmed() {
-        let meter = Arc::new(Meter::new(4));
+        let meter = Meter::new(4);
         let tally = Tally::new(Arc::clone(&meter), Settlement::Each);
         let ack_numbers = [tally.ack_number(), tally.ack_number(), tally.ack_number(), tally.ack_number()];
         tally.acked(0, ack_numbers[1], 0, Settled::Staged);

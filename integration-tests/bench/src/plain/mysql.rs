@@ -10,6 +10,7 @@ use sqlx::pool::PoolConnection;
 
 use super::CONSUMER;
 use super::client::Delivery;
+use super::sql::MYSQL_EFFECT;
 use crate::error::Result;
 use crate::mysql::Server;
 
@@ -21,8 +22,6 @@ const TABLE: &str = "CREATE TABLE inbox_messages (\
 
 /// Not `INSERT IGNORE`, which would also hide a truncated id.
 const CLAIM: &str = "INSERT INTO inbox_messages (consumer_name, message_id) VALUES (?, ?)";
-
-const EFFECT: &str = "INSERT INTO effects (message_id, body) VALUES (?, ?)";
 
 /// Creates the table. The connections come from a pool like aftercommit's, and each worker keeps its own.
 pub(super) async fn connect(
@@ -44,6 +43,6 @@ pub(super) async fn apply(database: &mut MySqlConnection, delivery: &impl Delive
         }
         claimed => claimed?,
     };
-    sqlx::query(EFFECT).bind(id).bind(delivery.body()).execute(&mut *transaction).await?;
+    sqlx::query(MYSQL_EFFECT).bind(id).bind(delivery.body()).execute(&mut *transaction).await?;
     Ok(transaction.commit().await?)
 }

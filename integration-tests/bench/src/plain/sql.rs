@@ -14,5 +14,7 @@ pub(super) const CLAIMS: &str = "INSERT INTO inbox_messages (consumer_name, mess
 
 pub(crate) const EFFECT: &str = "INSERT INTO effects (message_id, body) VALUES ($1, $2)";
 
-pub(super) const EFFECTS: &str =
+pub(crate) const MYSQL_EFFECT: &str = "INSERT INTO effects (message_id, body) VALUES (?, ?)";
+
+pub(crate) const EFFECTS: &str =
     "INSERT INTO effects (message_id, body) SELECT * FROM unnest($1::text[], $2::bytea[])";

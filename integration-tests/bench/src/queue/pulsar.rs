@@ -7,7 +7,7 @@ use test_servers::services::pulsar::{Operator, Start};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
-use super::{AckStats, Queue};
+use super::Queue;
 use crate::error::{Error, Result};
 use crate::payload::{body, id};
 use crate::plain::{CONSUMER, ID};
@@ -66,10 +66,6 @@ impl Queue for Topic {
         Ok(())
     }
 
-    async fn mark(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     async fn check_acknowledged(&self) -> Result<()> {
         match block_in_place(|| self.operator.backlog(&self.name, CONSUMER))?.entries {
             0 => Ok(()),
@@ -77,12 +73,6 @@ impl Queue for Topic {
                 "{backlog} messages were counted as acknowledged but are in the backlog"
             ))),
         }
-    }
-
-    /// A running broker never loses an acknowledgement that it has read.
-    async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
-        self.check_acknowledged().await?;
-        Ok(AckStats::default())
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {

@@ -60,10 +60,6 @@ impl Queue for Durable {
         }
     }
 
-    async fn mark(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     /// AMQP acks have no reply, so they cannot be checked yet.
     async fn check_acknowledged(&self) -> Result<()> {
         Ok(())

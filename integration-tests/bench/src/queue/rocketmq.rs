@@ -12,7 +12,7 @@ use test_servers::services::rocketmq::{Depth, operator};
 use tokio::sync::OnceCell;
 use tokio::task::block_in_place;
 
-use super::{AckStats, Queue};
+use super::Queue;
 use crate::app::subscription;
 use crate::error::{Error, Result};
 use crate::payload::{body, id};
@@ -57,10 +57,6 @@ impl Queue for Topic {
         Ok(self.client.send(broker, message).await.map(drop)?)
     }
 
-    async fn mark(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     async fn check_acknowledged(&self) -> Result<()> {
         match block_in_place(|| operator()?.depth(&self.names.source.topic, &self.names.source.group))? {
             Depth { ready: 0, unsettled: 0, .. } => Ok(()),
@@ -68,12 +64,6 @@ impl Queue for Topic {
                 "all messages were counted as acknowledged, but the broker has {left:?}"
             ))),
         }
-    }
-
-    /// A running broker never loses an acknowledgement that it has confirmed.
-    async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
-        self.check_acknowledged().await?;
-        Ok(AckStats::default())
     }
 
     /// Acknowledges what it reads, or the broker would redeliver it all during later runs.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use sqlx::{Connection as _, MySqlConnection, PgConnection, query_as, query_scalar, raw_sql};
 
+use crate::child::ChildConsumer;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::rounds::STALLED;
@@ -32,11 +33,7 @@ impl Orders {
     }
 
     /// Waits for this many messages, each of which adds 1 to the sum of the quantities.
-    pub(crate) async fn until_written(
-        &mut self,
-        messages: u32,
-        mut check_running: impl FnMut() -> Result<()>,
-    ) -> Result<()> {
+    pub(crate) async fn until_written(&mut self, messages: u32, consumer: &mut ChildConsumer) -> Result<()> {
         let started = Instant::now();
         loop {
             tokio::time::sleep(Duration::from_millis(500)).await;
@@ -51,7 +48,7 @@ impl Orders {
             if sum >= Some(messages.into()) {
                 return Ok(());
             }
-            check_running()?;
+            consumer.check_running()?;
             if started.elapsed() > STALLED {
                 return Err(Error::new(format!("stalled with {} messages applied", sum.unwrap_or(0))));
             }

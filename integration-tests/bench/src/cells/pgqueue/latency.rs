@@ -14,7 +14,7 @@ use crate::pgqueue::{Handler, PgQueue};
 use crate::plain::pgmq::{Pgmq, Script};
 use crate::process::wait_until_idle;
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::{STALLED, run_pair};
+use crate::rounds::{STALLED, compare};
 use crate::starts::Starts;
 use crate::target::Target;
 
@@ -33,12 +33,7 @@ pub(crate) async fn slow_stream(target: &Target, options: &Options) -> Result<Ro
             through_pgmq(target, &script, messages).await
         }
     };
-    let mut medians = Vec::with_capacity(options.rounds);
-    for round in 1..=options.rounds {
-        let [a, b] = run_pair(round, [true, false], &median).await?;
-        eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
-        medians.push([a, b]);
-    }
+    let medians = compare(options.rounds, TITLE, Unit::Milliseconds, [true, false], median).await?;
     let note = format!("pgmq {}: unthrottled notifications; {samples} samples per run", script.version);
     Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &medians, Some(2.0), Some(0.5)) })
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use tokio_util::sync::CancellationToken;
 
 use crate::ack_window::{AckWindow, Entry};
@@ -23,24 +23,24 @@ struct State {
 
 impl Settled {
     pub(super) fn deliver(&self, offset: i64, sent_at: u64) {
-        self.lock().ack_window.deliver(offset, sent_at);
+        self.state.lock().ack_window.deliver(offset, sent_at);
     }
 
     pub(super) fn settle(&self, offset: i64) {
-        if self.lock().ack_window.settle(offset) {
+        if self.state.lock().ack_window.settle(offset) {
             self.news.notify_one();
         }
     }
 
     /// Signals that there will be no more deliveries.
     pub(super) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.news.notify_one();
     }
 
     /// The entries that a commit may cover now: empty after a timeout, `None` at the end.
     pub(super) fn wait(&self, done: &CancellationToken) -> Option<Vec<Entry>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut covered = state.ack_window.take();
         if covered.is_empty() {
             if done.is_cancelled() || state.closed {
@@ -50,9 +50,5 @@ impl Settled {
             covered = state.ack_window.take();
         }
         Some(covered)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
