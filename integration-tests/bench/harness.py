@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Any, NoReturn
 from urllib.parse import urlsplit
 
 import psycopg
@@ -111,6 +111,16 @@ def connector(worker: str, name: str, config: dict[str, str], *, create_paused: 
         request("DELETE", url)
 
 
+@contextmanager
+def running(command: list[str], variables: dict[str, str]) -> Iterator[int]:
+    """Run aftercommit with only these environment variables, and yield the id of its process."""
+    with subprocess.Popen(command, env=variables | {"RUST_LOG": "warn"}) as process:
+        try:
+            yield process.pid
+        finally:
+            process.terminate()
+
+
 def cpu_seconds(pid: int) -> float:
     user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
@@ -202,5 +212,12 @@ def data_row(cell: Cell, title: str, figure: str, ours: list[Run], theirs: list[
     return {"cell": cell.name, "title": title, "unit": cell.unit, "pairs": pairs, **bounds}
 
 
-def write_rows(options: argparse.Namespace, rows: list[dict[str, object]]) -> None:
-    subprocess.run([str(options.recorder), "record", options.write], input=json.dumps(rows), text=True, check=True)
+def conclude(
+    options: argparse.Namespace, cells: dict[str, Cell], title: Callable[[str], str], ours: list[Run], theirs: list[Run]
+) -> NoReturn:
+    """Print the verdicts, write the results if that is requested, and exit. `title` describes a figure."""
+    passed = print_verdicts(ratios(ours, theirs), cells)
+    if options.write:
+        rows = json.dumps([data_row(cell, title(figure), figure, ours, theirs) for figure, cell in cells.items()])
+        subprocess.run([str(options.recorder), "record", options.write], input=rows, text=True, check=True)
+    sys.exit(0 if passed else 1)

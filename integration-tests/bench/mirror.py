@@ -7,8 +7,6 @@ docs/internals/benchmark-method.md describes the method.
 import argparse
 import json
 import os
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -28,22 +26,21 @@ from harness import (
     Run,
     alternate,
     check_running,
+    conclude,
     connector,
     cpu_seconds,
-    data_row,
     kafka_settings,
     new_database,
     new_topic,
     parse_options,
     peak_mebibytes,
     print_table,
-    print_verdicts,
     ratios,
+    running,
     scalar,
     session_cpu_seconds,
     unique_name,
     wait,
-    write_rows,
 )
 
 EXAMPLE = Path(__file__).parents[2] / "examples/mirror"
@@ -165,11 +162,8 @@ def run_mirror(topic: Topic, program: str) -> Run:
         config.write(f'consumer = "{copy.info.dbname}"\nsource = "{topic.name}"\nmirror = "products_copy"\n')
         config.flush()
         urls = {"AFTERCOMMIT_BROKER_URL": os.environ["AFTERCOMMIT_KAFKA_URL"], "AFTERCOMMIT_DATABASE_URL": url}
-        with subprocess.Popen([program, "consume", "--config", config.name], env=urls | {"RUST_LOG": "warn"}) as mirror:
-            try:
-                return measure(topic, copy, mirror.pid)
-            finally:
-                mirror.terminate()
+        with running([program, "consume", "--config", config.name], urls) as pid:
+            return measure(topic, copy, pid)
 
 
 def run_sink(topic: Topic, tasks: int) -> Run:
@@ -210,19 +204,10 @@ def main() -> None:
         runs = alternate(sides, options.rounds)
 
     sink = faster_sink(runs)
-    rounds = ratios(runs["mirror"], runs[sink])
-    print_table(runs | {"mirror / faster sink": rounds}, LABELS)
+    print_table(runs | {"mirror / faster sink": ratios(runs["mirror"], runs[sink])}, LABELS)
     print("Every copy equalled the original.")
-    passed = print_verdicts(rounds, CELLS)
-    if options.write:
-        rows = [
-            data_row(
-                cell, f"{figure} of a mirror ÷ {sink}, {options.events} events", figure, runs["mirror"], runs[sink]
-            )
-            for figure, cell in CELLS.items()
-        ]
-        write_rows(options, rows)
-    sys.exit(0 if passed else 1)
+    comparison = f"a mirror ÷ {sink}, {options.events} events"
+    conclude(options, CELLS, lambda figure: f"{figure} of {comparison}", runs["mirror"], runs[sink])
 
 
 if __name__ == "__main__":

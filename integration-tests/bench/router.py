@@ -26,21 +26,20 @@ from harness import (
     Run,
     alternate,
     check_running,
+    conclude,
     connector,
     cpu_seconds,
-    data_row,
     kafka_settings,
     new_database,
     new_topic,
     parse_options,
     peak_mebibytes,
     print_table,
-    print_verdicts,
     ratios,
+    running,
     scalar,
     session_cpu_seconds,
     wait,
-    write_rows,
 )
 
 CELLS = {
@@ -138,14 +137,8 @@ class Side:
     reads_wal: bool
 
 
-@contextmanager
-def relay(program: str, outbox: Outbox) -> Iterator[int]:
-    command = [program, "relay", "--database", outbox.url, "--broker", os.environ["AFTERCOMMIT_KAFKA_URL"]]
-    with subprocess.Popen(command, env={"RUST_LOG": "warn"}) as process:
-        try:
-            yield process.pid
-        finally:
-            process.terminate()
+def relay(program: str, outbox: Outbox) -> AbstractContextManager[int]:
+    return running([program, "relay", "--database", outbox.url, "--broker", os.environ["AFTERCOMMIT_KAFKA_URL"]], {})
 
 
 @contextmanager
@@ -271,17 +264,9 @@ def main() -> None:
         print(f"warm-up of the router: {measures['router']()['rate']:.0f} events/s", flush=True)
     runs = alternate(measures, options.rounds)
 
-    rounds = ratios(runs["relay"], runs["router"])
-    print_table(runs | {"relay / router": rounds}, LABELS)
+    print_table(runs | {"relay / router": ratios(runs["relay"], runs["router"])}, LABELS)
     print("Every event arrived.")
-    passed = print_verdicts(rounds, CELLS)
-    if options.write:
-        rows = [
-            data_row(cell, title(figure, options.events), figure, runs["relay"], runs["router"])
-            for figure, cell in CELLS.items()
-        ]
-        write_rows(options, rows)
-    sys.exit(0 if passed else 1)
+    conclude(options, CELLS, partial(title, events=options.events), runs["relay"], runs["router"])
 
 
 if __name__ == "__main__":
