@@ -1,11 +1,10 @@
 //! Stores runs on disk in a form that can be diffed.
 
-use std::fmt::Write;
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::{Card, Counter, Experiment, LabError, Report, broker_of, database_of};
+use crate::{Card, Counter, LabError, Report, broker_of, database_of};
 
 /// The directory that stores the runs of one experiment.
 #[derive(Clone, Debug)]
@@ -14,25 +13,13 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Creates the directory under `parent` for `consumer-crash` on this broker and database.
+    /// Creates the directory under `parent` for the named experiment on this broker and database.
     ///
     /// It writes a test file, so that an unwritable directory fails before the run instead of after it.
     ///
     /// # Errors
-    /// [`LabError::Failed`] if the directory is not writable; otherwise as for [`broker_of`] and [`database_of`].
-    pub fn open(
-        parent: &Path,
-        broker: &str,
-        database: &str,
-        counter: Option<Counter>,
-    ) -> Result<Self, LabError> {
-        Self::open_for(Experiment::CONSUMER_CRASH, parent, broker, database, counter)
-    }
-
-    /// Like [`open`](Self::open), for the named experiment.
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open), and [`LabError::Usage`] if `counter` belongs to another experiment.
+    /// [`LabError::Failed`] if the directory is not writable, and [`LabError::Usage`] if `counter` belongs to another
+    /// experiment; otherwise as for [`broker_of`] and [`database_of`].
     pub fn open_for(
         experiment: &str,
         parent: &Path,
@@ -75,7 +62,7 @@ impl Archive {
 
     /// Creates a unique directory: two runs may finish in the same millisecond.
     fn folder(&self, card: &Card) -> Result<PathBuf, LabError> {
-        let time: String = card.captured_at.chars().map(|c| if c == ':' { '-' } else { c }).collect();
+        let time = card.captured_at.replace(':', "-");
         let named = |n: u32| self.group.join(if n == 0 { time.clone() } else { format!("{time}-{n}") });
         for path in (0..1000).map(named) {
             match fs::create_dir(&path) {
@@ -99,13 +86,7 @@ fn check_writable(folder: &Path) -> std::io::Result<()> {
 }
 
 fn log(report: &Report) -> String {
-    let mut text = String::new();
-    for line in &report.lines {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "{}", line.normalised());
-    }
-    for assertion in &report.card.assertions {
-        let _ = writeln!(text, "{assertion}");
-    }
-    text
+    let lines = report.lines.iter().map(|line| line.normalised().to_string());
+    let assertions = report.card.assertions.iter().map(ToString::to_string);
+    lines.chain(assertions).map(|line| line + "\n").collect()
 }

@@ -29,13 +29,8 @@ impl Experiment {
         interrupted: impl AsyncFnMut(),
     ) -> Result<Report, LabError> {
         let method = self.counter.map_or(Method::Inbox, Counter::method);
-        self.run(
-            (Self::CONSUMER_CRASH, "orders.crash"),
-            async |harness| steps(harness, method).await,
-            watch,
-            interrupted,
-        )
-        .await
+        let steps = async |harness: &Harness<'_>| steps(harness, method).await;
+        self.run(Self::CONSUMER_CRASH, "orders.crash", steps, watch, interrupted).await
     }
 }
 
@@ -62,7 +57,7 @@ async fn steps(harness: &Harness<'_>, method: Method) -> Result<Findings, LabErr
         ("duplicatesApplied", 0, number(rows.len() - once.len())),
         ("uniqueMessageIds", 3, number(tally.received_ids.len())),
         ("business_rows", 3, number(rows.len())),
-        ("processed_rows", 3, number(harness.db()?.processed().await?)),
+        ("processed_rows", 3, number(harness.db.processed().await?)),
         ("queueDepthAfter", 0, number(depth)),
         ("consumerExitCode", 0, i64::from(drained)),
     ];

@@ -6,8 +6,7 @@ use std::time::Instant;
 use serde::Serialize;
 
 use crate::harness::{Harness, HarnessConfig};
-use crate::plan::twice;
-use crate::plan::{Crash, CrashAt, Plan};
+use crate::plan::{Crash, CrashAt, Plan, twice};
 use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
 use crate::{LabError, Program, Watch};
@@ -36,39 +35,33 @@ impl std::fmt::Debug for Demo {
 
 /// The results of the demo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Figures {
     /// Messages that the broker confirmed to the producer.
-    #[serde(rename = "publishedTotal")]
     pub published_total: u64,
     /// Distinct ids among them.
-    #[serde(rename = "uniqueMessageIds")]
     pub unique_message_ids: u64,
     /// Deliveries that the consumers received.
-    #[serde(rename = "receivedTotal")]
     pub received_total: u64,
     /// Deliveries that were redeliveries.
-    #[serde(rename = "redeliveredCount")]
     pub redelivered_count: u64,
     /// Deliveries that the inbox skipped as duplicates.
-    #[serde(rename = "duplicatesObserved")]
     pub duplicates_observed: u64,
     /// Effects that were applied more than once.
-    #[serde(rename = "duplicatesApplied")]
     pub duplicates_applied: u64,
     /// Effects in the database.
+    #[serde(rename = "business_rows")]
     pub business_rows: u64,
     /// Published ids without an effect.
     pub lost: u64,
     /// Messages left in the queue.
-    #[serde(rename = "queueDepthAfter")]
     pub queue_depth_after: u64,
     /// Consumers that exited with 137.
     pub crashes: u64,
     /// The seed of the run.
     pub seed: u64,
     /// The duration in milliseconds.
-    #[serde(rename = "durationMs")]
     pub duration_ms: u64,
     /// The broker's name, such as `rabbitmq`.
     pub product: String,
@@ -116,8 +109,8 @@ impl Demo {
             broker: self.broker.clone(),
             database: self.database.clone(),
         };
-        let harness = Harness::new(config, self.program.clone(), watch)?;
-        harness.run(async |harness| self.execute(harness).await, interrupted).await
+        let steps = async |harness: &Harness<'_>| self.execute(harness).await;
+        Harness::run(config, self.program.clone(), watch, steps, interrupted).await
     }
 
     async fn execute(&self, harness: &Harness<'_>) -> Result<Figures, LabError> {
@@ -140,7 +133,7 @@ impl Demo {
         harness.drain_cleanly(role, &mut tally).await?;
         let depth = harness.wait_until_idle().await?.ready;
         harness.watch.step(&format!("drained: {} deliveries in total", tally.received));
-        let rows = harness.db()?.effects().await?;
+        let rows = harness.db.effects().await?;
         let with_effect: BTreeSet<&String> = rows.iter().map(|(message_id, _)| message_id).collect();
         let lost = tally.published_ids.iter().filter(|id| !with_effect.contains(id)).count();
         Ok(Figures {

@@ -1,11 +1,10 @@
 #[cfg(feature = "pulsar")]
 pub(crate) mod pulsar;
 
-use std::borrow::Cow;
 use std::io;
 
 use aftercommit::core::{BoxError, ConfigError};
-use aftercommit_diagnostics::command::CommandError;
+use aftercommit_diagnostics::command::{CommandError, USAGE_ADVICE};
 use aftercommit_diagnostics::{Advice, UrlError};
 
 /// Why an experiment or the demo could not run. A failed assertion is not an error.
@@ -26,17 +25,8 @@ pub enum LabError {
     Failed {
         /// The operation that failed.
         what: String,
-        /// The cause.
-        #[source]
-        source: Option<BoxError>,
-    },
-    /// Like `Failed`, with a suggested fix.
-    #[error("{what}")]
-    Advised {
-        /// The operation that failed.
-        what: String,
         /// The fix, used unless the root cause suggests a more specific one.
-        remedy: &'static str,
+        remedy: Option<&'static str>,
         /// The cause.
         #[source]
         source: Option<BoxError>,
@@ -48,13 +38,13 @@ pub enum LabError {
 
 impl LabError {
     pub(crate) fn failed(what: impl Into<String>) -> Self {
-        Self::Failed { what: what.into(), source: None }
+        Self::Failed { what: what.into(), remedy: None, source: None }
     }
 
     /// Returns a `map_err` adapter that names the failed operation.
     pub fn doing<E: Into<BoxError>>(what: impl Into<String>) -> impl FnOnce(E) -> Self {
         let what = what.into();
-        move |source| Self::Failed { what, source: Some(source.into()) }
+        move |source| Self::Failed { what, remedy: None, source: Some(source.into()) }
     }
 
     /// Like [`doing`](Self::doing), with a fallback fix.
@@ -63,38 +53,25 @@ impl LabError {
         remedy: &'static str,
     ) -> impl FnOnce(E) -> Self {
         let what = what.into();
-        move |source| Self::Advised { what, remedy, source: Some(source.into()) }
+        move |source| Self::Failed { what, remedy: Some(remedy), source: Some(source.into()) }
     }
 
     /// Suggests a fix, based on the kind or code of the root cause. `None` after an interrupt.
     #[must_use]
-    pub fn remedy(&self) -> Option<Cow<'static, str>> {
-        match self {
-            Self::NotCompiled(features) => {
-                Some(format!("reinstall or rebuild with `--features {}`", features.join(",")).into())
-            }
-            _ => self.advice().map(|advice| advice.text.into()),
-        }
-    }
-
-    fn advice(&self) -> Option<Advice> {
+    pub fn remedy(&self) -> Option<String> {
         let source = std::error::Error::source(self);
         #[cfg(feature = "pulsar")]
         if let Some(error) = source.and_then(|source| source.downcast_ref::<pulsar::Error>()) {
-            return Some(error.advice());
+            return Some(error.advice().text.to_owned());
         }
         match self {
-            Self::Failed { .. } => Some(Advice::of(source, None)),
-            Self::Advised { remedy, .. } => Some(Advice::of(source, Some(remedy))),
-            Self::Usage(_) => Some(Advice::new("run `aftercommit --help` for usage")),
-            Self::NotCompiled(_) | Self::Interrupted => None,
+            Self::Usage(_) => Some(USAGE_ADVICE.to_owned()),
+            Self::NotCompiled(features) => {
+                Some(format!("reinstall or rebuild with `--features {}`", features.join(",")))
+            }
+            Self::Failed { remedy, .. } => Some(Advice::of(source, *remedy).text.to_owned()),
+            Self::Interrupted => None,
         }
-    }
-
-    /// Whether the same call may succeed later, for example once a server is available again.
-    #[must_use]
-    pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Interrupted) || self.advice().is_some_and(|advice| advice.is_transient)
     }
 }
 
@@ -142,10 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_transient_errors_are_retryable() {
-        let refused = |kind: io::ErrorKind| LabError::doing("trying")(io::Error::from(kind)).is_retryable();
-        assert!(LabError::Interrupted.is_retryable() && refused(io::ErrorKind::TimedOut));
-        assert!(!refused(io::ErrorKind::PermissionDenied) && !LabError::Usage(String::new()).is_retryable());
+    fn failure_without_a_cause_suggests_the_log() {
         assert!(LabError::failed("stuck").remedy().unwrap().contains("RUST_LOG"));
     }
 

@@ -10,7 +10,7 @@ use crate::harness::{Harness, HarnessConfig};
 use crate::program::Component;
 use crate::role::{now, snapshot};
 use crate::tally::Tally;
-use crate::{Assertion, Counter, LabError, LogLine, Program, Watch};
+use crate::{Assertion, Counter, LabError, LogLine, Program, Watch, broker_of};
 
 /// The settings of an experiment.
 #[derive(Clone)]
@@ -59,7 +59,8 @@ impl Experiment {
 
     pub(crate) async fn run(
         &self,
-        (name, destination): (&'static str, &'static str),
+        name: &'static str,
+        destination: &'static str,
         steps: impl AsyncFnOnce(&Harness<'_>) -> Result<Findings, LabError>,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
@@ -74,15 +75,13 @@ impl Experiment {
             broker: self.broker.clone(),
             database: self.database.clone(),
         };
-        let harness = Harness::new(config, self.program.clone(), watch)?;
-        let product = harness.ctx.product.clone();
         let all_steps =
             async |harness: &Harness<'_>| Ok((self.components(harness).await?, steps(harness).await?));
         let (components, Findings { tally, exit_codes, figures }) =
-            harness.run(all_steps, interrupted).await?;
+            Harness::run(config, self.program.clone(), watch, all_steps, interrupted).await?;
         let card = Card {
             experiment: name,
-            product,
+            product: broker_of(&self.broker)?.to_owned(),
             database: database_kind(&self.database)?,
             counter: self.counter.map(Counter::as_str),
             components,
@@ -103,14 +102,14 @@ impl Experiment {
             version: concat!("aftercommit ", env!("CARGO_PKG_VERSION")).to_owned(),
             sha256: Some(self.program.digest()?),
         };
-        let broker = Component::server(&harness.ctx.product, &harness.admin()?.version().await);
+        let broker = Component::server(&harness.ctx.product, &harness.admin.version().await);
         let name = database_kind(&self.database)?;
         Ok(Components {
             program,
             broker_client: broker::client(&harness.ctx.product),
             broker,
             database_client: broker::client(name),
-            database: Component::server(name, &harness.db()?.version().await?),
+            database: Component::server(name, &harness.db.version().await?),
         })
     }
 }
@@ -121,7 +120,7 @@ pub(crate) async fn take_snapshot(
     tally: &mut Tally,
 ) -> Result<Vec<(String, String)>, LabError> {
     let since = Instant::now();
-    let rows = harness.db()?.effects().await?;
+    let rows = harness.db.effects().await?;
     for (message_id, order) in &rows {
         let line = snapshot(&harness.ctx, message_id, order, since);
         harness.watch.line(&line);

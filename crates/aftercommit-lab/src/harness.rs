@@ -29,9 +29,8 @@ pub(crate) struct Harness<'a> {
     pub(crate) ctx: RunContext,
     pub(crate) program: Program,
     pub(crate) watch: &'a dyn Watch,
-    files: Files,
-    admin: Option<Box<dyn BrokerAdmin>>,
-    db: Option<Arc<dyn RunDatabase>>,
+    pub(crate) admin: Box<dyn BrokerAdmin>,
+    pub(crate) db: Arc<dyn RunDatabase>,
     created: Created,
     progress: Progress,
     /// Set when setup was interrupted twice.
@@ -47,58 +46,83 @@ pub(crate) struct HarnessConfig {
     pub(crate) database: String,
 }
 
-impl<'a> Harness<'a> {
+impl HarnessConfig {
     /// Chooses the run's names. Creates only a temporary directory, if one is needed.
-    pub(crate) fn new(
-        config: HarnessConfig,
-        program: Program,
-        watch: &'a dyn Watch,
-    ) -> Result<Self, LabError> {
-        let product = urls::broker_of(&config.broker)?;
-        let mut files = Files::default();
-        let database = match urls::database_of(&config.database)? {
+    fn into_context(self, files: &mut Files) -> Result<RunContext, LabError> {
+        let product = urls::broker_of(&self.broker)?;
+        let database = match urls::database_of(&self.database)? {
             "sqlite" => format!("sqlite:{}", files.in_url("inventory.db")?),
-            _ => config.database,
+            _ => self.database,
         };
-        let url = broker::run_url(product, &config.broker, config.partitions);
+        let url = broker::run_url(product, &self.broker, self.partitions);
         let run = uuid::Uuid::new_v4().simple().to_string()[..12].to_owned();
         let broker = match product {
             // A crashed consumer's messages are redelivered after one second.
             "sqlqueue" => format!("sqlqueue:{}?visibility=1", files.in_url("queue.db")?),
             "pgqueue" => format!("{url}&schema={}", queue_schema(&run)),
             // The consumers of a lease takeover overlap, and static members with one id would fence each other.
-            "kafka" if config.lab != Experiment::LEASE_TAKEOVER => url + urls::STATIC_MEMBER,
+            "kafka" if self.lab != Experiment::LEASE_TAKEOVER => url + urls::STATIC_MEMBER,
             _ => url,
         };
-        let ctx = RunContext {
-            lab: config.lab.to_owned(),
+        Ok(RunContext {
+            lab: self.lab.to_owned(),
             product: product.to_owned(),
             broker,
             database,
-            destination: config.destination.to_owned(),
+            destination: self.destination.to_owned(),
             routes: urls::has_routes(product),
             run,
-        };
-        Ok(Self {
-            ctx,
-            program,
-            watch,
-            files,
-            admin: None,
-            db: None,
-            created: Created::default(),
-            progress: Progress::default(),
-            skip_cleanup: AtomicBool::new(false),
         })
+    }
+}
+
+impl<'a> Harness<'a> {
+    /// Runs `steps` until they finish or are interrupted, then always cleans up. Leftover resources are reported, and
+    /// are an error if there is no other. A second interrupt aborts the cleanup.
+    pub(crate) async fn run<T>(
+        config: HarnessConfig,
+        program: Program,
+        watch: &'a dyn Watch,
+        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
+        mut interrupted: impl AsyncFnMut(),
+    ) -> Result<T, LabError> {
+        let mut files = Files::default();
+        let ctx = config.into_context(&mut files)?;
+        let (harness, broker) =
+            match interruptible(&mut interrupted, Self::connect(ctx, program, watch)).await {
+                Ok(connected) => connected,
+                Err(error) => {
+                    // A directory that remains is reported either way.
+                    let _ = files.remove(watch);
+                    return Err(error);
+                }
+            };
+        let outcome = harness.execute(broker, steps, &mut interrupted).await;
+        let outcome = harness.clean_up(outcome, &mut interrupted).await;
+        let removed = files.remove(watch);
+        outcome.and_then(|outcome| removed.map(|()| outcome))
     }
 
     /// Connects to the broker and database.
-    async fn connect(&mut self) -> Result<Arc<dyn Broker>, LabError> {
-        self.admin = Some(broker::admin(&self.ctx).await?);
-        let broker = connect(&self.ctx.broker).await;
-        let broker = broker.map_err(LabError::doing("connecting to the broker"))?;
-        self.db = Some(database::open(&self.ctx).await?);
-        Ok(broker)
+    async fn connect(
+        ctx: RunContext,
+        program: Program,
+        watch: &'a dyn Watch,
+    ) -> Result<(Self, Arc<dyn Broker>), LabError> {
+        let admin = broker::admin(&ctx).await?;
+        let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting to the broker"))?;
+        let db = database::open(&ctx).await?;
+        let harness = Self {
+            ctx,
+            program,
+            watch,
+            admin,
+            db,
+            created: Created::default(),
+            progress: Progress::default(),
+            skip_cleanup: AtomicBool::new(false),
+        };
+        Ok((harness, broker))
     }
 
     /// Creates the queue and tables.
@@ -110,7 +134,7 @@ impl<'a> Harness<'a> {
             let declared = broker.declare(&subscription).await;
             declared.map_err(LabError::doing(format!("creating the queue {}", self.ctx.queue())))?;
             self.created.tables.store(true, Ordering::Relaxed);
-            self.db()?.create().await
+            self.db.create().await
         };
         let late = format!("the queue and tables were not created within {SETUP_TIMEOUT:?}");
         timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
@@ -121,44 +145,32 @@ impl<'a> Harness<'a> {
         self.progress.set_activity(what);
     }
 
-    pub(crate) fn admin(&self) -> Result<&dyn BrokerAdmin, LabError> {
-        self.admin.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
-    }
-
-    pub(crate) fn db(&self) -> Result<&dyn RunDatabase, LabError> {
-        self.db.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
-    }
-
-    /// Runs `steps` until they finish or are interrupted, then always cleans up. Leftover resources are reported, and
-    /// are an error if there is no other. A second interrupt aborts the cleanup.
-    pub(crate) async fn run<T>(
-        mut self,
-        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
-        mut interrupted: impl AsyncFnMut(),
+    async fn clean_up<T>(
+        &self,
+        mut outcome: Result<T, LabError>,
+        interrupted: &mut impl AsyncFnMut(),
     ) -> Result<T, LabError> {
-        let mut outcome = self.execute(steps, &mut interrupted).await;
         let mut removed = Err(LabError::Interrupted);
         if !self.skip_cleanup.load(Ordering::Relaxed) {
             self.progress.set_activity("cleaning up");
             let mut removing = pin!(self.progress.report_during(self.watch, self.tear_down()));
-            removed = interruptible(&mut interrupted, &mut removing).await;
+            removed = interruptible(interrupted, &mut removing).await;
             // A first interrupt asks for the cleanup that is already running, so let it finish.
             if is_interrupted(&removed) && !is_interrupted(&outcome) {
                 outcome = Err(LabError::Interrupted);
-                removed = interruptible(&mut interrupted, removing).await;
+                removed = interruptible(interrupted, removing).await;
             }
         }
         self.report_leftovers(removed.as_ref().err());
-        let files = self.remove_files();
-        outcome.and_then(|outcome| removed.and(files).map(|()| outcome))
+        outcome.and_then(|outcome| removed.map(|()| outcome))
     }
 
     async fn execute<T>(
-        &mut self,
+        &self,
+        broker: Arc<dyn Broker>,
         steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
         interrupted: &mut impl AsyncFnMut(),
     ) -> Result<T, LabError> {
-        let broker = interruptible(interrupted, self.connect()).await?;
         // Setup finishes despite a first interrupt: a resource that the server is still creating cannot be deleted.
         let mut creating = pin!(self.create(broker));
         match interruptible(interrupted, &mut creating).await {

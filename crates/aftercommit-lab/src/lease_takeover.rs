@@ -29,13 +29,8 @@ impl Experiment {
         interrupted: impl AsyncFnMut(),
     ) -> Result<Report, LabError> {
         let holder = Role::Holder { is_fenced: self.counter.is_none() };
-        self.run(
-            (Self::LEASE_TAKEOVER, "orders.lease"),
-            async |harness| steps(harness, holder).await,
-            watch,
-            interrupted,
-        )
-        .await
+        let steps = async |harness: &Harness<'_>| steps(harness, holder).await;
+        self.run(Self::LEASE_TAKEOVER, "orders.lease", steps, watch, interrupted).await
     }
 }
 
@@ -56,11 +51,11 @@ async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError
     let saw_loss = tally.lines.iter().any(|line| line.get("status") == "lease_lost");
     let after_waking = entry(harness).await?;
     let stale_changes = number(take_snapshot(harness, &mut tally).await?.len())
-        + number(harness.db()?.processed().await?)
+        + number(harness.db.processed().await?)
         + i64::from((&after_waking.holder, after_waking.failures) != (&taken_over.holder, 0));
 
     let completed = harness.stop_holder(successor, &mut tally).await?;
-    let rows_at_completion = harness.db()?.effects().await?.len();
+    let rows_at_completion = harness.db.effects().await?.len();
     // A transactional consumer acknowledges the remaining copies, which shows that both modes share the inbox record.
     harness.wait_until_idle().await?;
     let drain = Consume { method: Method::Inbox, prefetch: 1, crash: None, spared: Vec::new() };
@@ -85,7 +80,7 @@ async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError
         ("staleHolderChanges", 0, stale_changes),
         ("rowsAtCompletion", 1, number(rows_at_completion)),
         ("business_rows", 1, number(rows)),
-        ("processed_rows", 1, number(harness.db()?.processed().await?)),
+        ("processed_rows", 1, number(harness.db.processed().await?)),
         ("queueDepthAfter", 0, number(depth)),
         ("consumerExitCode", 0, i64::from(drained)),
     ];
@@ -97,7 +92,7 @@ const COPIES: usize = 2;
 
 /// The inbox's entry for the order.
 async fn entry(harness: &Harness<'_>) -> Result<InboxEntry, LabError> {
-    let entries = harness.db()?.inbox().list(&InboxFilter::default(), 1).await;
+    let entries = harness.db.inbox().list(&InboxFilter::default(), 1).await;
     entries
         .map_err(LabError::doing("reading the lease"))?
         .pop()

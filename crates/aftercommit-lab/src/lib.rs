@@ -46,7 +46,6 @@ pub use error::LabError;
 pub use experiment::{Experiment, Report};
 pub use line::{KEYS, LogLine};
 pub use program::{Component, Program};
-pub use resource::word;
 pub use role::run as role;
-pub use urls::{broker_of, database_of, lasting_broker_of};
+pub use urls::{broker_of, database_of};
 pub use watch::Watch;

@@ -25,11 +25,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) async fn start(program: &Program, assignment: &Assignment) -> Result<Self, LabError> {
-        let what = || format!("starting {}", program.path().display());
+        let what = || format!("starting {}", program.path.display());
         let mut text = serde_json::to_vec(assignment).map_err(LabError::doing(what()))?;
         text.push(b'\n');
-        let mut child = Command::new(program.path())
-            .arg(program.argument())
+        let mut child = Command::new(&program.path)
+            .arg(program.argument)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Ctrl-C in a terminal then reaches only the lab, which stops its children.
@@ -109,7 +109,7 @@ mod tests {
     /// A broken pipe while sending the assignment must not hide the exit code.
     #[tokio::test]
     async fn exit_before_reading_the_input_still_gives_an_exit_code() {
-        let program = Program::at("/bin/false".into(), "role");
+        let program = Program { path: "/bin/false".into(), argument: "role" };
         let text = |text: &str| text.to_owned();
         let ctx = RunContext {
             lab: text("consumer-crash"),

@@ -1,6 +1,6 @@
 use std::fs::File;
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -11,8 +11,8 @@ use crate::LabError;
 /// [`role`](crate::role).
 #[derive(Clone, Debug)]
 pub struct Program {
-    path: PathBuf,
-    argument: &'static str,
+    pub(crate) path: PathBuf,
+    pub(crate) argument: &'static str,
 }
 
 impl Program {
@@ -23,19 +23,6 @@ impl Program {
     pub fn this(argument: &'static str) -> Result<Self, LabError> {
         let path = std::env::current_exe().map_err(LabError::doing("finding the current executable"))?;
         Ok(Self { path, argument })
-    }
-
-    #[cfg(test)]
-    pub(crate) const fn at(path: PathBuf, argument: &'static str) -> Self {
-        Self { path, argument }
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub(crate) const fn argument(&self) -> &'static str {
-        self.argument
     }
 
     pub(crate) fn digest(&self) -> Result<String, LabError> {

@@ -28,13 +28,8 @@ impl Experiment {
         interrupted: impl AsyncFnMut(),
     ) -> Result<Report, LabError> {
         let uses_outbox = self.counter.is_none();
-        self.run(
-            (Self::RELAY_CRASH, "orders.relay"),
-            async |harness| steps(harness, uses_outbox).await,
-            watch,
-            interrupted,
-        )
-        .await
+        let steps = async |harness: &Harness<'_>| steps(harness, uses_outbox).await;
+        self.run(Self::RELAY_CRASH, "orders.relay", steps, watch, interrupted).await
     }
 }
 
@@ -49,12 +44,12 @@ async fn steps(harness: &Harness<'_>, uses_outbox: bool) -> Result<Findings, Lab
     // A dual write leaves nothing for a relay to publish.
     if uses_outbox {
         crashed = harness.run_to_crash(Role::Relay { crashes: true }, &mut tally).await?;
-        let pending = harness.db()?.pending_events().await?;
+        let pending = harness.db.pending_events().await?;
         harness.publish(Role::Relay { crashes: false }, &mut tally).await?;
         figures.extend([
             ("relayCrashExitCode", 137, i64::from(crashed)),
             ("pendingAfterCrash", 3, number(pending)),
-            ("pendingAfter", 0, number(harness.db()?.pending_events().await?)),
+            ("pendingAfter", 0, number(harness.db.pending_events().await?)),
             ("publishedTotal", 4, number(tally.published)),
         ]);
     }
@@ -64,7 +59,7 @@ async fn steps(harness: &Harness<'_>, uses_outbox: bool) -> Result<Findings, Lab
     let depth = harness.wait_until_idle().await?.ready;
     let rows = take_snapshot(harness, &mut tally).await?;
     let applied: BTreeSet<_> = rows.iter().map(|(message_id, _)| message_id).collect();
-    let orders = harness.db()?.orders().await?;
+    let orders = harness.db.orders().await?;
     if uses_outbox {
         figures.push(("duplicatesObserved", 1, number(tally.duplicates)));
     }

@@ -12,9 +12,3 @@ impl std::fmt::Display for Resource {
         write!(f, "{}; remove it with: {}", self.what, self.command)
     }
 }
-
-/// Quotes `text` as one shell word.
-#[must_use]
-pub fn word(text: &str) -> String {
-    aftercommit_diagnostics::shell_quote(text)
-}

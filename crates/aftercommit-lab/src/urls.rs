@@ -18,17 +18,9 @@ pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
     if cfg!(feature = "sqlqueue") && url.starts_with("sqlqueue:") {
         return expect_bare_scheme(url, "sqlqueue:").map(|()| "sqlqueue");
     }
-    let product = lasting_broker_of(url)?;
+    let product = check_broker_url(url)?;
     check_reserved_keys(url, reserved_keys(product))?;
     Ok(product)
-}
-
-/// Like [`broker_of`], for an existing broker outside a run: any valid path or setting is allowed.
-///
-/// # Errors
-/// As for [`broker_of`].
-pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
-    Ok(check_broker_url(url)?)
 }
 
 fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {

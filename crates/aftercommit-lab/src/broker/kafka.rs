@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
@@ -20,7 +21,7 @@ use self::server::Server;
 use super::{BrokerAdmin, QueueState};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
-use crate::resource::{Resource, word};
+use crate::resource::Resource;
 
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -173,8 +174,8 @@ impl BrokerAdmin for Kafka {
             what: format!("the {kind} {name} on Kafka at {at}"),
             command: format!(
                 "{program} --bootstrap-server {}{cli_auth_args} --delete --{kind} {}",
-                word(&at),
-                word(name)
+                shell_quote(&at),
+                shell_quote(name)
             ),
         };
         let topics = [self.topic.clone(), self.dead_letters()];

@@ -5,6 +5,7 @@ mod server;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use serde_json::Value;
 
@@ -12,7 +13,7 @@ use self::server::Server;
 use super::{BrokerAdmin, QueueState};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
-use crate::resource::{Resource, word};
+use crate::resource::Resource;
 
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,8 +95,8 @@ impl BrokerAdmin for Pulsar {
                 what: format!("the topic {name} on Pulsar at {at}"),
                 command: format!(
                     "pulsar-admin --admin-url {}{cli_auth_args} topics {delete} --force {}",
-                    word(at),
-                    word(&name)
+                    shell_quote(at),
+                    shell_quote(&name)
                 ),
             }
         })

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit::rabbitmq::driver::{LabClient, open_for_lab};
+use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use lapin::ErrorKind;
 use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};
@@ -18,7 +19,7 @@ use super::{BrokerAdmin, QueueState};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::error::timed_out;
-use crate::resource::{Resource, word};
+use crate::resource::Resource;
 
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -131,7 +132,11 @@ impl BrokerAdmin for Rabbit {
             format!("{address}; run the command on that host, with NODE set to a node name like rabbit@HOST");
         let queue = |name: &str| Resource {
             what: format!("the queue {name} {address}"),
-            command: format!("rabbitmqctl -n NODE --vhost {} delete_queue {}", word(vhost), word(name)),
+            command: format!(
+                "rabbitmqctl -n NODE --vhost {} delete_queue {}",
+                shell_quote(vhost),
+                shell_quote(name)
+            ),
         };
         let name = &self.queue;
         let delete = format!(
@@ -139,7 +144,7 @@ impl BrokerAdmin for Rabbit {
         );
         let exchange = Resource {
             what: format!("the exchange {name} {address}"),
-            command: format!("rabbitmqctl -n NODE eval {}", word(&delete)),
+            command: format!("rabbitmqctl -n NODE eval {}", shell_quote(&delete)),
         };
         let all = [
             (&self.is_removed.queue, queue(name)),

@@ -5,13 +5,14 @@ use aftercommit::sql::driver::mysql_server;
 use aftercommit::sql::sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Executor as _};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::shell_quote;
 
 use super::common::impl_run_database;
 use super::server::{CONNECT_TIMEOUT, probe};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
-use crate::resource::{Resource, word};
+use crate::resource::Resource;
 
 /// `ON DUPLICATE KEY UPDATE` would report a row for a duplicate too. The run's ids are too short for `IGNORE` to truncate them.
 const RECORD: &str = "INSERT IGNORE INTO inbox_messages (consumer_name, message_id) VALUES (?, ?)";
@@ -67,11 +68,13 @@ impl MySql {
     fn storage_resources(&self) -> Vec<Resource> {
         let (server, database) = (&self.server, &self.database);
         let address = server.get_socket().map_or_else(
-            || format!("--protocol=tcp -h {} -P {}", word(server.get_host()), server.get_port()),
-            |path| format!("-S {}", word(&path.to_string_lossy())),
+            || format!("--protocol=tcp -h {} -P {}", shell_quote(server.get_host()), server.get_port()),
+            |path| format!("-S {}", shell_quote(&path.to_string_lossy())),
         );
-        let command =
-            format!("mysql {address} -u {} -p -e 'DROP DATABASE {database}'", word(server.get_username()));
+        let command = format!(
+            "mysql {address} -u {} -p -e 'DROP DATABASE {database}'",
+            shell_quote(server.get_username())
+        );
         vec![Resource { what: format!("the database {database} on {}", self.location), command }]
     }
 }

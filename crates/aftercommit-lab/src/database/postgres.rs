@@ -5,13 +5,14 @@ use aftercommit::sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOpt
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::sql::{PgInbox, PgInboxOptions};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::shell_quote;
 
 use super::common::{RECORD, impl_run_database};
 use super::server::{CONNECT_TIMEOUT, probe};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
-use crate::resource::{Resource, word};
+use crate::resource::Resource;
 
 pub(super) struct Postgres {
     store: PgInbox,
@@ -58,10 +59,14 @@ impl Postgres {
 
 pub(crate) fn schema_resource(server: &PgConnectOptions, schema: &str) -> Resource {
     let host = server.get_socket().map_or_else(|| server.get_host().into(), |path| path.to_string_lossy());
-    let mut command =
-        format!("psql -h {} -p {} -U {}", word(&host), server.get_port(), word(server.get_username()));
+    let mut command = format!(
+        "psql -h {} -p {} -U {}",
+        shell_quote(&host),
+        server.get_port(),
+        shell_quote(server.get_username())
+    );
     if let Some(database) = server.get_database() {
-        command.push_str(&format!(" -d {}", word(database)));
+        command.push_str(&format!(" -d {}", shell_quote(database)));
     }
     command.push_str(&format!(" -c 'DROP SCHEMA {schema} CASCADE'"));
     Resource { what: format!("the schema {schema} on PostgreSQL at {}", address(server)), command }

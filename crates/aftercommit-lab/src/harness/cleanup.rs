@@ -22,18 +22,8 @@ pub(super) struct Created {
 impl Harness<'_> {
     /// Cleans up broker and database concurrently, so that an unresponsive one does not block the other.
     pub(super) async fn tear_down(&self) -> Result<(), LabError> {
-        let broker = async {
-            match &self.admin {
-                Some(admin) => remove_if_created(admin.remove(), &self.created.queue).await,
-                None => Ok(()),
-            }
-        };
-        let database = async {
-            match &self.db {
-                Some(db) => remove_if_created(db.remove(), &self.created.tables).await,
-                None => Ok(()),
-            }
-        };
+        let broker = remove_if_created(self.admin.remove(), &self.created.queue);
+        let database = remove_if_created(self.db.remove(), &self.created.tables);
         let (broker, database) = tokio::join!(broker, database);
         broker.and(database)
     }
@@ -46,25 +36,11 @@ impl Harness<'_> {
         if !matches!(error, LabError::Interrupted) {
             self.watch.step(&format!("cleanup failed: {}", aftercommit_diagnostics::describe(error)));
         }
-        let left = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
-        let queues = self.admin.as_ref().filter(|_| left(&self.created.queue));
-        let tables = self.db.as_ref().filter(|_| left(&self.created.tables));
-        let queues = queues.map(|admin| admin.resources()).unwrap_or_default();
-        let tables = tables.map(|db| db.resources()).unwrap_or_default();
-        for resource in queues.into_iter().chain(tables) {
+        let queues = self.created.queue.load(Ordering::Relaxed).then(|| self.admin.resources());
+        let tables = self.created.tables.load(Ordering::Relaxed).then(|| self.db.resources());
+        for resource in queues.into_iter().chain(tables).flatten() {
             self.watch.step(&format!("left behind: {resource}"));
         }
-    }
-
-    /// Needs no server, so it also runs after an aborted cleanup.
-    pub(super) fn remove_files(&mut self) -> Result<(), LabError> {
-        let Some(path) = self.files.path().map(|path| path.display().to_string()) else {
-            return Ok(());
-        };
-        self.files.remove().map_err(|error| {
-            self.watch.step(&format!("left behind: the directory {path}; remove it with: rm -r '{path}'"));
-            LabError::doing(format!("removing the directory {path}"))(error)
-        })
     }
 }
 

@@ -1,10 +1,10 @@
 //! A run's temporary directory.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use crate::LabError;
+use crate::{LabError, Watch};
 
 /// Created on first use: a run that uses only servers needs none.
 #[derive(Default)]
@@ -27,12 +27,14 @@ impl Files {
         Ok(path.replace('%', "%25").replace('?', "%3f"))
     }
 
-    pub(super) fn path(&self) -> Option<&Path> {
-        self.0.as_ref().map(TempDir::path)
-    }
-
-    pub(super) fn remove(&mut self) -> std::io::Result<()> {
-        self.0.take().map_or(Ok(()), TempDir::close)
+    /// Needs no server, so it also runs after an aborted cleanup.
+    pub(super) fn remove(self, watch: &dyn Watch) -> Result<(), LabError> {
+        let Some(folder) = self.0 else { return Ok(()) };
+        let path = folder.path().display().to_string();
+        folder.close().map_err(|error| {
+            watch.step(&format!("left behind: the directory {path}; remove it with: rm -r '{path}'"));
+            LabError::doing(format!("removing the directory {path}"))(error)
+        })
     }
 }
 

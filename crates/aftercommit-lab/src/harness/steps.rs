@@ -105,7 +105,7 @@ impl Harness<'_> {
         const ATTEMPTS: usize = 5;
         for _ in 0..ATTEMPTS {
             process.freeze().await;
-            if self.db()?.is_writable().await && self.admin()?.is_writable().await {
+            if self.db.is_writable().await && self.admin.is_writable().await {
                 return Ok(());
             }
             process.resume();
@@ -128,7 +128,7 @@ impl Harness<'_> {
     pub(crate) async fn wait_until_idle(&self) -> Result<QueueState, LabError> {
         let end = Instant::now() + TIMEOUT;
         loop {
-            let state = self.admin()?.inspect().await?;
+            let state = self.admin.inspect().await?;
             if !state.held {
                 return Ok(state);
             }
@@ -189,7 +189,7 @@ impl Harness<'_> {
                     let is_due = !has_backlog || tally.lines.len() > before;
                     // Never stop it during a delivery, however slow the database is.
                     let may_end = !is_stopping && is_due && quiet && !has_unfinished(&tally.lines[before..]);
-                    if may_end && self.admin()?.inspect().await?.ready == 0 {
+                    if may_end && self.admin.inspect().await?.ready == 0 {
                         process.terminate();
                         is_stopping = true;
                     }

@@ -7,9 +7,7 @@ use crate::plan::Crash;
 /// The instructions for one process. Sent over stdin, because other processes can read command lines and environments.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Assignment {
-    #[serde(rename = "site")]
     pub(crate) ctx: RunContext,
-    #[serde(rename = "part")]
     pub(crate) role: Role,
 }
 

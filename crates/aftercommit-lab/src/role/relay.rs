@@ -27,6 +27,5 @@ pub(super) async fn run(ctx: &RunContext, crashes: bool) -> Result<(), LabError>
     while db.pending_events().await? > 0 {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    running.shut_down();
-    running.ended().await.map_err(LabError::doing("relaying"))
+    running.until(async {}).await.map_err(LabError::doing("relaying"))
 }

@@ -1,11 +1,11 @@
 use aftercommit::pulsar::Config;
 use aftercommit::pulsar::driver::{Rest, api_reason};
+use aftercommit_diagnostics::shell_quote;
 use ureq::http::Method;
 
 use super::TIMEOUT;
 use crate::LabError;
 use crate::error::pulsar::Error;
-use crate::resource::word;
 
 const MAX_VERSION_LEN: usize = 64;
 
@@ -37,7 +37,7 @@ impl Server {
             .0
             .ca_file
             .as_deref()
-            .map(|file| format!(" --tls-trust-cert-path {}", word(&file.to_string_lossy())));
+            .map(|file| format!(" --tls-trust-cert-path {}", shell_quote(&file.to_string_lossy())));
         format!("{login}{}", ca_file.unwrap_or_default())
     }
 
