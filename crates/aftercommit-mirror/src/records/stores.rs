@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use aftercommit::core::StoreError;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, QueryBuilder, Row as _};
+use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, QueryBuilder};
 use async_trait::async_trait;
 
 use super::{MAX_RECORDS, Record, Records, Scope};
@@ -14,7 +14,7 @@ use super::{MAX_RECORDS, Record, Records, Scope};
 /// The size of the values in one statement, unless a single one is larger. MySQL limits a packet's size.
 const MAX_BYTES: usize = 1 << 20;
 
-struct Syntax {
+pub(crate) struct Syntax {
     /// A text literal, from the hexadecimal digits of its UTF-8.
     from_hex: fn(&str) -> String,
     now: &'static str,
@@ -23,12 +23,12 @@ struct Syntax {
 }
 
 impl Syntax {
-    fn text(&self, text: &str) -> String {
+    pub(super) fn text(&self, text: &str) -> String {
         (self.from_hex)(&hex::encode(text))
     }
 
     /// A FROM clause for the mirror's records, which a further condition must follow.
-    fn within(&self, Scope { table, consumer, source }: &Scope) -> String {
+    pub(super) fn within(&self, Scope { table, consumer, source }: &Scope) -> String {
         format!(
             "FROM {table} WHERE consumer_name = {} AND source = {} AND",
             self.text(consumer.as_str()),
@@ -36,18 +36,18 @@ impl Syntax {
         )
     }
 
-    fn has_prefix(&self, prefix: &str) -> String {
+    pub(super) fn has_prefix(&self, prefix: &str) -> String {
         let mut start = prefix.chars();
         let next = start.next_back().and_then(|last| (last..=char::MAX).nth(1));
         let end = next.map(|next| format!(" AND name < {}", self.text(&format!("{}{next}", start.as_str()))));
         format!("name >= {}{}", self.text(prefix), end.unwrap_or_default())
     }
 
-    fn is_older(&self, age: Duration) -> String {
+    pub(super) fn is_older(&self, age: Duration) -> String {
         format!("updated_at < {}", (self.seconds_ago)(age.as_secs_f64()))
     }
 
-    fn select(&self, scope: &Scope, value: &str, condition: &str, limit: Option<usize>) -> String {
+    pub(super) fn select(&self, scope: &Scope, value: &str, condition: &str, limit: Option<usize>) -> String {
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         // Without autocommit, the connection would keep its snapshot.
         let commit = if self.is_mysql { "; COMMIT" } else { "" };
@@ -55,7 +55,7 @@ impl Syntax {
     }
 
     /// The update of an existing record changes nothing, but waits for its creator and locks it.
-    fn lock(&self, scope: &Scope, names: &[String]) -> String {
+    pub(super) fn lock(&self, scope: &Scope, names: &[String]) -> String {
         let names = Vec::from_iter(names.iter().map(|name| self.text(name)));
         let consumer = self.text(scope.consumer.as_str());
         let source = self.text(&scope.source);
@@ -69,6 +69,14 @@ impl Syntax {
         let reads =
             names.iter().map(|name| format!("; SELECT name, value {within} name = {name} FOR UPDATE"));
         format!("{insert} ON DUPLICATE KEY UPDATE name = name{}", String::from_iter(reads))
+    }
+
+    /// By name, to lock no range, and in the order in which the lanes lock them.
+    pub(super) fn delete(&self, scope: &Scope, names: &[String], age: Option<Duration>) -> String {
+        let within = self.within(scope);
+        let is_old = age.map(|age| format!(" AND {}", self.is_older(age))).unwrap_or_default();
+        let deletes = names.iter().map(|name| format!("DELETE {within} name = {}{is_old}", self.text(name)));
+        deletes.collect::<Vec<_>>().join("; ")
     }
 
     fn replace(&self) -> String {
@@ -86,111 +94,53 @@ fn insert(scope: &Scope) -> String {
     format!("INSERT INTO {} (consumer_name, source, name, value, updated_at) VALUES ", scope.table)
 }
 
-/// Runs SQL whose rows are records. MySQL reports their columns as binary, so the types are not checked.
-macro_rules! fetch {
-    ($db:expr, $sql:expr) => {{
-        let rows = $db.fetch_all(sqlx::raw_sql(AssertSqlSafe($sql))).await?;
-        let records = rows.iter().map(|row| Ok((row.try_get_unchecked(0)?, row.try_get_unchecked(1)?)));
-        records.collect::<Result<Vec<Record>, sqlx::Error>>()
-    }};
+/// MySQL reports the columns as binary, so their types are not checked.
+fn records<R: sqlx::Row>(rows: &[R]) -> Result<Vec<Record>, sqlx::Error>
+where
+    usize: sqlx::ColumnIndex<R>,
+    for<'r> String: sqlx::Decode<'r, R::Database>,
+{
+    rows.iter().map(|row| Ok((row.try_get_unchecked(0_usize)?, row.try_get_unchecked(1_usize)?))).collect()
 }
 
 macro_rules! impl_records {
     ($store:ident, $driver:ident, $syntax:expr) => {
-        const _: () = {
+        #[async_trait]
+        impl Records for aftercommit::sql::$store {
             const SQL: Syntax = $syntax;
 
-            #[async_trait]
-            impl Records for aftercommit::sql::$store {
-                async fn records_table(&self) -> Result<String, StoreError> {
-                    self.mirror_table().await
-                }
-
-                async fn lock(
-                    db: &mut Self::Connection,
-                    scope: &Scope,
-                    names: &[String],
-                ) -> Result<Vec<Record>, sqlx::Error> {
-                    if names.is_empty() {
-                        return Ok(Vec::new());
-                    }
-                    let mut records = fetch!(db, SQL.lock(scope, names))?;
-                    records.sort_unstable();
-                    Ok(records)
-                }
-
-                async fn save(
-                    db: &mut Self::Connection,
-                    scope: &Scope,
-                    records: &[Record],
-                ) -> Result<(), sqlx::Error> {
-                    let largest = records.iter().map(|(_, value)| value.len()).fold(1, usize::max);
-                    for chunk in records.chunks((MAX_BYTES / largest).clamp(1, MAX_RECORDS)) {
-                        let mut query = QueryBuilder::<sqlx::$driver>::new(insert(scope));
-                        for (index, (name, value)) in chunk.iter().enumerate() {
-                            query.push(if index == 0 { "(" } else { ", (" });
-                            for text in [scope.consumer.as_str(), &scope.source, name, value] {
-                                query.push_bind(text).push(", ");
-                            }
-                            query.push(SQL.now).push(")");
-                        }
-                        query.push(SQL.replace()).build().execute(&mut *db).await?;
-                    }
-                    Ok(())
-                }
-
-                async fn list(&self, scope: &Scope, prefix: &str) -> Result<Vec<Record>, sqlx::Error> {
-                    fetch!(self.pool(), SQL.select(scope, "value", &SQL.has_prefix(prefix), None))
-                }
-
-                async fn page(
-                    &self,
-                    scope: &Scope,
-                    prefix: &str,
-                    after: &str,
-                    limit: usize,
-                ) -> Result<Vec<Record>, sqlx::Error> {
-                    let condition = format!("{} AND name > {}", SQL.has_prefix(prefix), SQL.text(after));
-                    fetch!(self.pool(), SQL.select(scope, "value", &condition, Some(limit)))
-                }
-
-                async fn expired(
-                    &self,
-                    scope: &Scope,
-                    prefix: &str,
-                    age: Duration,
-                ) -> Result<Vec<String>, sqlx::Error> {
-                    let condition = format!("{} AND {}", SQL.has_prefix(prefix), SQL.is_older(age));
-                    let records = fetch!(self.pool(), SQL.select(scope, "''", &condition, None))?;
-                    Ok(records.into_iter().map(|(name, _)| name).collect())
-                }
-
-                async fn remove(
-                    db: &mut Self::Connection,
-                    scope: &Scope,
-                    names: &[String],
-                    age: Option<Duration>,
-                ) -> Result<(), sqlx::Error> {
-                    let within = SQL.within(scope);
-                    let is_old = age.map(|age| format!(" AND {}", SQL.is_older(age))).unwrap_or_default();
-                    // By name, to lock no range, and in the order in which the lanes lock them.
-                    let deletes =
-                        names.iter().map(|name| format!("DELETE {within} name = {}{is_old}", SQL.text(name)));
-                    db.execute(sqlx::raw_sql(AssertSqlSafe(Vec::from_iter(deletes).join("; "))))
-                        .await
-                        .map(drop)
-                }
-
-                async fn remove_all(
-                    db: &mut Self::Connection,
-                    scope: &Scope,
-                    prefix: &str,
-                ) -> Result<(), sqlx::Error> {
-                    let sql = format!("DELETE {} {}", SQL.within(scope), SQL.has_prefix(prefix));
-                    db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await.map(drop)
-                }
+            async fn records_table(&self) -> Result<String, StoreError> {
+                self.mirror_table().await
             }
-        };
+
+            async fn fetch_in(db: &mut Self::Connection, sql: String) -> Result<Vec<Record>, sqlx::Error> {
+                records(&db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?)
+            }
+
+            async fn fetch_records(&self, sql: String) -> Result<Vec<Record>, sqlx::Error> {
+                records(&self.pool().fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?)
+            }
+
+            async fn save(
+                db: &mut Self::Connection,
+                scope: &Scope,
+                records: &[Record],
+            ) -> Result<(), sqlx::Error> {
+                let largest = records.iter().map(|(_, value)| value.len()).fold(1, usize::max);
+                for chunk in records.chunks((MAX_BYTES / largest).clamp(1, MAX_RECORDS)) {
+                    let mut query = QueryBuilder::<sqlx::$driver>::new(insert(scope));
+                    for (index, (name, value)) in chunk.iter().enumerate() {
+                        query.push(if index == 0 { "(" } else { ", (" });
+                        for text in [scope.consumer.as_str(), &scope.source, name, value] {
+                            query.push_bind(text).push(", ");
+                        }
+                        query.push(Self::SQL.now).push(")");
+                    }
+                    query.push(Self::SQL.replace()).build().execute(&mut *db).await?;
+                }
+                Ok(())
+            }
+        }
     };
 }
 

@@ -7,6 +7,8 @@ use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 use super::*;
 use crate::datum::Datum;
 use crate::encode::encode;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+use crate::test_store::on_server;
 
 /// A transaction on one table.
 struct Open<S: Target> {
@@ -295,61 +297,46 @@ impl<S: Target, F: AsyncFn(String)> Suite<S, F> {
     }
 }
 
+/// The future that runs the suite on a store.
 macro_rules! check {
-    ($store:expr, $database:expr, $schema:expr) => {{
-        let store = $store.await.unwrap();
-        store.migrate().await.unwrap();
-        let pool = store.pool().clone();
-        let execute = async move |sql: String| {
-            sqlx::raw_sql(AssertSqlSafe(sql)).execute(&pool).await.unwrap();
-        };
-        let suite = Suite { store, database: $database, schema: $schema, execute };
-        suite.check().await;
-        suite
-    }};
+    ($store:ident, $database:expr, $schema:expr) => {
+        async {
+            $store.migrate().await.unwrap();
+            let execute = async |sql: String| {
+                sqlx::raw_sql(AssertSqlSafe(sql)).execute($store.pool()).await.unwrap();
+            };
+            let suite = Suite { store: $store.clone(), database: $database, schema: $schema, execute };
+            suite.check().await;
+        }
+    };
 }
 
 #[cfg(feature = "sqlite")]
 #[tokio::test]
 async fn statements_are_exact_on_sqlite() {
     let folder = tempfile::tempdir().unwrap();
-    check!(
-        aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()),
-        Sqlite,
-        "main".to_owned()
-    );
+    let file = folder.path().join("a.db");
+    let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
+    check!(store, Sqlite, "main".to_owned()).await;
 }
 
 #[cfg(feature = "postgres")]
 #[tokio::test]
 async fn statements_are_exact_on_postgres() {
-    use aftercommit::sql::{PgInbox, PgInboxOptions};
-    let (url, schema) =
-        (test_servers::services::postgres::url().unwrap(), format!("cli_{}", uuid::Uuid::new_v4().simple()));
-    let options = PgInboxOptions::default().schema(&schema).unwrap();
-    check!(PgInbox::connect_with(&url, options), Postgres, schema).run("DROP SCHEMA @ CASCADE").await;
+    on_server!(Postgres, |store, schema| check!(store, Postgres, schema.clone()));
 }
 
 #[cfg(feature = "mysql")]
 mod mysql {
-    use aftercommit::sql::{MySqlInbox, MySqlInboxOptions};
-    use test_servers::services::mysql::Flavor;
-
     use super::*;
-
-    async fn check(flavor: Flavor) {
-        let (url, schema) = (flavor.url().unwrap(), format!("cli_{}", uuid::Uuid::new_v4().simple()));
-        let options = MySqlInboxOptions::default().schema(&schema).unwrap();
-        check!(MySqlInbox::connect_with(&url, options), MySql, schema).run("DROP SCHEMA @").await;
-    }
 
     #[tokio::test]
     async fn statements_are_exact_on_mysql() {
-        check(Flavor::MySql).await;
+        on_server!(MySql, |store, schema| check!(store, MySql, schema.clone()));
     }
 
     #[tokio::test]
     async fn statements_are_exact_on_mariadb() {
-        check(Flavor::MariaDb).await;
+        on_server!(MariaDb, |store, schema| check!(store, MySql, schema.clone()));
     }
 }

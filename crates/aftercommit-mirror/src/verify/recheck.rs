@@ -10,7 +10,7 @@ use std::time::Duration;
 use aftercommit::Subscription;
 use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::command;
-use aftercommit_diagnostics::command::CommandError;
+use aftercommit_diagnostics::command::{CommandError, error_code};
 use tokio::time::{Instant, sleep};
 
 use super::report::{Difference, Outcome};
@@ -81,7 +81,6 @@ pub(super) struct Recheck<'a> {
     tables: &'a Tables,
     copy: &'a Database,
     subscription: &'a Subscription,
-    /// Looked up again while it is unknown, because the lookup may have failed.
     wait: Duration,
     outcome: Outcome,
     suspects: Vec<Suspect>,
@@ -281,8 +280,5 @@ fn digests(tables: &Tables, hasher: &RandomState, side: usize, row: &TextRow) ->
 }
 
 fn is_data_exception(error: &sqlx::Error) -> bool {
-    error
-        .as_database_error()
-        .and_then(|it| it.code())
-        .is_some_and(|code| code.len() == 5 && code.starts_with("22"))
+    error_code(error).is_some_and(|code| code.len() == 5 && code.starts_with("22"))
 }

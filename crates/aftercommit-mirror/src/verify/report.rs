@@ -20,7 +20,7 @@ pub(super) enum Difference {
 type NamedKey = Vec<(String, String)>;
 
 /// The result of a comparison.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Outcome {
     pub(super) source: String,
     original: String,
@@ -54,17 +54,8 @@ impl Outcome {
             signal_table: signal_table(pair),
             copy: pair.mirror.table.clone(),
             finds_surplus: !pair.mirror.merges,
-            rows: [0; 2],
-            missing: 0,
-            surplus: 0,
-            different: 0,
-            changing: 0,
-            missing_columns: Vec::new(),
-            uncompared_columns: Vec::new(),
-            listed: Vec::new(),
             limit,
-            causes: Vec::new(),
-            status_error: None,
+            ..Self::default()
         }
     }
 
