@@ -31,16 +31,12 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "test" => testing::run(rest),
         "shards" => Ok(testing::print_shards()),
         "ci" => ci::run(rest),
-        "bench" if rest.first().is_some_and(|subject| subject == "mirror") => {
-            script_bench::mirror(&rest[1..])
-        }
-        "bench" if rest.first().is_some_and(|subject| subject == "router") => {
-            script_bench::router(&rest[1..])
-        }
-        "bench" if rest.first().is_some_and(|subject| subject == "verify") => {
-            script_bench::verify(&rest[1..])
-        }
-        "bench" => run::bench(rest),
+        "bench" => match rest.first().map(String::as_str) {
+            Some("mirror") => script_bench::mirror(&rest[1..]),
+            Some("router") => script_bench::router(&rest[1..]),
+            Some("verify") => script_bench::verify(&rest[1..]),
+            _ => run::bench(rest),
+        },
         "book" => book::run(rest),
         "matrix" => matrix::run(rest),
         "simulate" => run::simulate(rest),

@@ -5,7 +5,7 @@ use test_servers::programs::on_path;
 use test_servers::services::Distribution;
 use test_servers::{Error, Result, conda, python, services};
 
-use super::cargo::{cargo, could_not_start, root, succeeds};
+use super::cargo::{cargo, root, succeeds};
 use super::python_checks;
 
 const CARGO_DENY: &str = "0.20.2";
@@ -21,17 +21,12 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         return Err(Error::new("usage: cargo xtask setup [--ci] [--full]"));
     }
     let has = |option: &str| args.iter().any(|arg| arg == option);
-    install(has("--full"))?;
+    install_packages(has("--full"))?;
+    fetch(has("--full"))?;
     if has("--ci") {
         install_tools()?;
     }
     Ok(true)
-}
-
-/// Installs what the quick tier needs, or the full one, and prints the server versions.
-fn install(full: bool) -> Result<()> {
-    install_packages(full)?;
-    fetch(full)
 }
 
 /// Installs what conda-forge and Debian provide, which includes all that the build needs.
@@ -142,7 +137,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
 
 fn install_with_apt(needs: &[Need]) -> Result<()> {
     let has_apt = on_path("apt-get");
-    if !has_apt || !is_root() {
+    if !has_apt || !rustix::process::geteuid().is_root() {
         return Err(Error::new(instructions(needs, has_apt)));
     }
     let packages = packages(needs);
@@ -180,18 +175,11 @@ fn install_cargo_deny() -> Result<()> {
     println!("setup: cargo install cargo-deny --version {CARGO_DENY}");
     let mut install = cargo(&["install", "cargo-deny", "--version", CARGO_DENY, "--locked", "--debug"]);
     install.env("CARGO_PROFILE_DEV_DEBUG", "0");
-    let done = install.status().map_err(|e| could_not_start(&install, &e))?.success();
-    if done { Ok(()) } else { Err(Error::new("cargo-deny could not be installed")) }
-}
-
-fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
+    if succeeds(&mut install)? { Ok(()) } else { Err(Error::new("cargo-deny could not be installed")) }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     const NEEDS: [Need; 2] = [
@@ -226,13 +214,10 @@ mod tests {
     #[test]
     fn installation_starts_and_enables_no_service_even_if_it_fails() {
         for status in ["0", "100"] {
-            let root =
-                std::env::temp_dir().join(format!("aftercommit-setup-{}-{status}", std::process::id()));
-            fs::create_dir(&root).unwrap();
+            let root = tempfile::tempdir().unwrap();
             let mut shell = Command::new("bash");
-            shell.args(["-c", SYSTEM, INSTALLER]).env("STATUS", status).current_dir(&root);
+            shell.args(["-c", SYSTEM, INSTALLER]).env("STATUS", status).current_dir(root.path());
             let output = shell.output().unwrap();
-            fs::remove_dir_all(&root).unwrap();
             let expected = format!("{status} K01new S01old old policy-rc.d exit 0\n");
             assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
         }

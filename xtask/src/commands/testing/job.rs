@@ -91,12 +91,10 @@ mod tests {
         "test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s";
 
     fn totals_of(script: &str) -> Totals {
-        let folder = std::env::temp_dir().join(format!("xtask-job-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        let name = format!("a job {}", script.len());
-        Job { name, command }.run(&folder).unwrap().totals
+        Job { name: "a job".to_owned(), command }.run(folder.path()).unwrap().totals
     }
 
     #[test]
