@@ -106,9 +106,7 @@ fn topic_deleted_under_a_consumer(site: &mut Site) {
     site.consume(STORED).publish("open", 10).until_rows("entries", 10);
     node.operator().unwrap().delete_topic("s").unwrap();
     site.fires("source_replaced", "deleted");
-    for process in site.targets.iter_mut().flat_map(|(_, process)| process) {
-        process.until_logged("declared the missing source again");
-    }
+    site.until_all_logged("declared the missing source again");
     site.publish("open", 30).until_rows("entries", 40).until_rows("inbox_losses", 1);
     site.follow_runbook().clears();
 }
@@ -138,9 +136,7 @@ fn relay_on_another_broker(site: &mut Site) {
     site.run("migrate").expect(0);
     site.relay().broker = "sqlqueue:other.db".to_owned();
     site.relay().fires("relays_disagree", "other.db").follow_runbook();
-    for process in site.targets.iter_mut().flat_map(|(_, process)| process) {
-        process.until_logged("so each gets only some of the events");
-    }
+    site.until_all_logged("so each gets only some of the events");
     site.stop_oldest().clears();
 }
 
@@ -216,9 +212,7 @@ fn dead_letter_blocks_a_queue_without_keys(site: &mut Site) {
     site.consume(&format!("{NO_RETRIES}\nblocking_dead_letters = true")).publish("new", 1).publish("open", 3);
     site.until_rows("inbox_failures", 4).sql(AGE_WAITING);
     site.fires("source_blocked", "3 waiting messages on s, blocked behind the dead letter").follow_runbook();
-    for process in site.targets.iter_mut().flat_map(|(_, process)| process) {
-        process.until_logged("messages are blocked behind the dead letter");
-    }
+    site.until_all_logged("messages are blocked behind the dead letter");
     let status = site.run("status --json").expect(1).json();
     let command = status.at("/findings/0/command").as_str().unwrap();
     let command = command.strip_prefix("aftercommit ").unwrap().split(" --database").next().unwrap();

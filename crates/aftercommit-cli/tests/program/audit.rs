@@ -3,8 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::job::Job;
-use crate::operators::{ROUTE, column, migrated, run};
-use crate::run::assert_prints;
+use crate::operators::{ROUTE, column, migrated};
 
 /// Inserts `m1` to `m{count}` as dead letters, `e…` as failed events and `s…` as scheduled ones.
 fn fill(job: &Job, count: usize) {
@@ -36,7 +35,7 @@ pub(crate) fn bulk_discards_are_traceable(database: Option<String>) {
     let job = migrated(database);
     fill(&job, 1003);
     for (change, (command, prefix)) in (1..).zip(DISCARDS) {
-        run(&job, &format!("{command} --all --limit 1002"), 0);
+        job.run(&format!("{command} --all --limit 1002")).expect(0);
         assert_eq!(discarded(&job, change), Value::from_iter((1..=1002).map(|n| format!("{prefix}{n}"))));
         assert_eq!(changes_of(&job, &format!("{prefix}1002")), json!([change]));
     }
@@ -45,10 +44,7 @@ pub(crate) fn bulk_discards_are_traceable(database: Option<String>) {
 
     job.rows("DROP TABLE inbox_discards");
     for (command, prefix) in DISCARDS {
-        assert_prints(
-            &run(&job, &format!("{command} --id {prefix}1003"), 3),
-            &["inbox_discards", " is missing"],
-        );
+        job.run(&format!("{command} --id {prefix}1003")).expect_prints(3, &["inbox_discards", " is missing"]);
     }
     assert_eq!(job.rows(REMAINING), ["e1003", "m1003", "s1003"]);
 }
@@ -75,13 +71,13 @@ fn ids_are_committed_before_their_messages_are_deleted() {
         ));
     }
     for (change, (command, prefix)) in (1..).zip(DISCARDS) {
-        run(&job, &format!("{command} --all --dry-run"), 0);
-        run(&job, &format!("{command} --all"), 3);
+        job.run(&format!("{command} --all --dry-run")).expect(0);
+        job.run(&format!("{command} --all")).expect(3);
         assert_eq!(discarded(&job, change), json!([1, 2, 3].map(|n| format!("{prefix}{n}"))));
     }
-    assert_prints(&run(&job, "audit --change 1 --limit 2", 0), &["m2  c", "may still exist", "--after 2"]);
+    job.run("audit --change 1 --limit 2").expect_prints(0, &["m2  c", "may still exist", "--after 2"]);
     assert_eq!(column(&job, "audit --change 1 --after 2", "/messages", "messageId"), json!(["m3"]));
-    assert_prints(&run(&job, "audit --change 4", 1), &["change 4 not found"]);
+    job.run("audit --change 4").expect_prints(1, &["change 4 not found"]);
 }
 
 #[test]
@@ -99,7 +95,7 @@ fn concurrent_changes_are_neither_listed_nor_deleted_unlisted() {
          INSERT INTO outbox_events (event_id, destination, status) SELECT 'late', 'orders', 'failed' WHERE new.message_id = 'e2'; END",
     );
     for (change, (command, prefix)) in (1..).zip(DISCARDS) {
-        run(&job, &format!("{command} --all"), 0);
+        job.run(&format!("{command} --all")).expect(0);
         assert_eq!(discarded(&job, change), json!([1, 3].map(|n| format!("{prefix}{n}"))));
         assert_eq!(changes_of(&job, &format!("{prefix}2")), json!([]));
     }
@@ -110,7 +106,7 @@ fn concurrent_changes_are_neither_listed_nor_deleted_unlisted() {
 fn event_whose_id_is_not_utf8_is_discarded() {
     let job = migrated(None);
     job.rows("INSERT INTO outbox_events (event_id, destination, status) VALUES (CAST(x'61ff' AS TEXT), 'orders', 'failed')");
-    assert_prints(&run(&job, "outbox discard --all", 0), &["discarded 1"]);
+    job.run("outbox discard --all").expect_prints(0, &["discarded 1"]);
     assert_eq!(discarded(&job, 1), json!(["a\u{fffd}"]));
 }
 
@@ -126,7 +122,7 @@ fn outage_of_the_record_stops_a_discard_but_a_full_disk_does_not() {
              CREATE TRIGGER fail BEFORE INSERT ON inbox_discards EXECUTE FUNCTION fail()"
         ));
         for (command, _) in DISCARDS {
-            assert_prints(&run(&job, &format!("{command} --all"), code), &[condition]);
+            job.run(&format!("{command} --all")).expect_prints(code, &[condition]);
         }
         assert_eq!(job.rows(REMAINING).len(), remaining);
     }
@@ -141,8 +137,8 @@ fn discards_at_the_broker_are_traceable() {
     consumer
         .until("both are dead", |_| column(&job, "dlq stats --wait 50ms", "/causes", "count") == json!([2]));
     consumer.stop();
-    assert_prints(&run(&job, "dlq stats --wait 50ms", 0), &["64-bit integer"]);
-    run(&job, "dlq discard --all --wait 50ms", 0);
+    job.run("dlq stats --wait 50ms").expect_prints(0, &["64-bit integer"]);
+    job.run("dlq discard --all --wait 50ms").expect(0);
     assert_eq!(discarded(&job, 1), json!(["a", "b"]));
     assert_eq!(changes_of(&job, "b"), json!([1]));
 }

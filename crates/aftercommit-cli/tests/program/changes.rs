@@ -1,12 +1,9 @@
 //! The commands after a rename, with only the record of a consumer, and the rebuild of a config file's consumer.
 
-use std::fs;
-
 use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
-use crate::run::{Output, assert_prints};
-use crate::service::until;
+use crate::run::Output;
 
 const SCHEMA: &str = "CREATE TABLE totals (id varchar(20) NOT NULL, CHECK (id <> 'bad'))";
 
@@ -17,13 +14,9 @@ fn publish(job: &Job, ids: &[&str], options: &[&str]) {
     job.publish(ids.iter().map(|id| format!(r#"{{"id": "{id}"}}"#)), options);
 }
 
-fn until_rows(job: &Job, from: &str, count: usize) {
-    until(from, || job.rows(&format!("SELECT '' FROM {from}")).len() == count);
-}
-
 /// Runs a command without the config file.
 fn with_urls(job: &Job, broker: &str, command: &str) -> Output {
-    job.home.run(&Vec::from_iter(command.split(' ').chain(["--broker", broker, "--database", &job.database])))
+    job.home.run_line(command, &["--broker", broker, "--database", &job.database])
 }
 
 #[test]
@@ -33,41 +26,41 @@ fn commands_read_a_renamed_consumer_from_the_record() {
     let job = Job::new(None, SCHEMA, &format!("{settings}\n{STATEMENTS}"));
     let consumer = job.start(&[]);
     publish(&job, &["a", "bad"], &[]);
-    until_rows(&job, "inbox_failures", 1);
+    job.until_rows("inbox_failures", 1);
     consumer.stop();
-    let config = fs::read_to_string(job.home.path("c.toml")).unwrap();
-    let rename = |to| fs::write(job.home.path("c.toml"), config.replace("consumer = 'c'", to)).unwrap();
+    let config = job.home.read("c.toml");
+    let rename = |to| job.home.write("c.toml", config.replace("consumer = 'c'", to));
     rename("consumer = 'sums'\nrenamed_from = 'c'");
     let consumer = job.start(&[]);
 
     let run = |command| with_urls(&job, "sqlqueue:queue.db", command);
     for command in ["doctor", "doctor --consumer sums", "doctor --consumer c --source s"] {
-        assert_prints(&run(command).expect(0), &["errors 0, risks 0", "unchecked 0"]);
+        run(command).expect_prints(0, &["errors 0, risks 0", "unchecked 0"]);
     }
-    assert_prints(&run("doctor --consumer c --failures broker").expect(1), &["dead"]);
+    run("doctor --consumer c --failures broker").expect_prints(1, &["dead"]);
     for command in ["dlq list", "dlq list --consumer sums", "dlq list --consumer c --source s"] {
-        assert_prints(&run(command).expect(0), &["bad"]);
+        run(command).expect_prints(0, &["bad"]);
     }
     // The status repeats its `--config` in the commands for every consumer.
     let other =
         format!("consumer = 'other'\nsource = 'other'\ndatabase = '{}'\n[on.a]\nsql = []", job.database);
-    fs::write(job.home.path("other.toml"), other).unwrap();
+    job.home.write("other.toml", other);
     for file in ["c.toml", "other.toml"] {
         for name in ["c", "sums"] {
             let list = job.home.run(&["dlq", "list", "--consumer", name, "--config", file]);
-            assert_prints(&list.expect(0), &["bad"]);
+            list.expect_prints(0, &["bad"]);
         }
     }
     let status = job.home.run(&["status", "--consumer", "sums", "--database", &job.database]);
-    assert_prints(&status.expect(1), &["c has 1 dead letter"]);
+    status.expect_prints(1, &["c has 1 dead letter"]);
     let refused = run("consumer rebuild --consumer sums --table totals");
-    assert_prints(&refused.expect(3), &["cannot be rebuilt: s is a queue", "nothing was deleted"]);
+    refused.expect_prints(3, &["cannot be rebuilt: s is a queue", "nothing was deleted"]);
     assert_eq!(job.rows("SELECT id FROM totals"), ["a"]);
     consumer.stop();
 
     rename("consumer = 'sums'");
-    let refused = job.home.run(&["consume", "--config", "c.toml"]);
-    assert_prints(&refused.expect(2), &["sums was renamed from c"]);
+    let refused = job.run("consume");
+    refused.expect_prints(2, &["sums was renamed from c"]);
 }
 
 #[test]
@@ -75,14 +68,14 @@ fn status_does_not_advise_forgetting_a_consumer_that_may_have_been_renamed() {
     let job = Job::new(None, SCHEMA, &format!("id = '/id'\n{STATEMENTS}"));
     let consumer = job.start(&[]);
     publish(&job, &["a"], &[]);
-    until_rows(&job, "inbox_activity", 1);
+    job.until_rows("inbox_activity", 1);
     consumer.stop();
-    let config = fs::read_to_string(job.home.path("c.toml")).unwrap();
-    fs::write(job.home.path("c.toml"), config.replace("consumer = 'c'", "consumer = 'sums'")).unwrap();
+    let config = job.home.read("c.toml");
+    job.home.write("c.toml", config.replace("consumer = 'c'", "consumer = 'sums'"));
     let consumer = job.start(&[]);
     assert!(consumer.log().contains("sums is a new consumer of messages that c has"), "{}", consumer.log());
     let status = job.home.run(&["status", "--database", &job.database]).expect(1);
-    assert_prints(&status, &["c has no running instance", "set renamed_from"]);
+    status.assert_prints(&["c has no running instance", "set renamed_from"]);
     assert!(!status.all().contains("inbox forget"), "{}", status.all());
     consumer.stop();
 }
@@ -108,21 +101,19 @@ fn rebuild_skips_the_outbox_statement(database: Option<String>) {
     let consumer = job.start(&options);
     let ids = Vec::from_iter((0..50).map(|id| id.to_string()));
     publish(&job, &Vec::from_iter(ids.iter().map(String::as_str)), &options);
-    until_rows(&job, "totals", 50);
+    job.until_rows("totals", 50);
 
     let run = |command| with_urls(&job, &broker, command);
-    assert_prints(
-        &run("consumer rebuild --consumer c --table totals --table missing").expect(3),
-        &["deleted nothing"],
-    );
+    run("consumer rebuild --consumer c --table totals --table missing")
+        .expect_prints(3, &["deleted nothing"]);
     job.rows("UPDATE totals SET id = 'stale'");
-    assert_prints(&run("consumer rebuild --consumer c --table totals").expect(0), &["its 50 messages again"]);
+    run("consumer rebuild --consumer c --table totals").expect_prints(0, &["its 50 messages again"]);
     publish(&job, &["new"], &options);
-    until_rows(&job, "totals WHERE id <> 'stale'", 51);
+    job.until_rows("totals WHERE id <> 'stale'", 51);
     consumer.stop();
-    until_rows(&job, "totals", 51);
-    until_rows(&job, "outbox_events", 51);
-    assert_prints(&job.home.run(&["audit", "--database", &job.database]).expect(0), &["rebuild"]);
+    job.until_rows("totals", 51);
+    job.until_rows("outbox_events", 51);
+    job.home.run(&["audit", "--database", &job.database]).expect_prints(0, &["rebuild"]);
 }
 
 mod rebuild_skips_the_outbox_statement {

@@ -20,7 +20,7 @@ use serde_json::json;
 use self::pages::migrated;
 use crate::job::Job;
 use crate::run::Home;
-use crate::service::{Service, until};
+use crate::service::Service;
 
 /// A running console, and a client that has its token.
 struct Console {
@@ -158,10 +158,4 @@ fn publish(job: &Job, account: Option<&str>, ids: &[&str]) {
             .to_string()
     };
     job.publish(ids.iter().map(line), &[]);
-}
-
-fn wait_for_rows(job: &Job, from: &str, count: usize) {
-    until(&format!("{count} rows in {from}"), || {
-        job.rows(&format!("SELECT 'row' FROM {from}")).len() == count
-    });
 }

@@ -19,7 +19,7 @@ fn readme_example_works_with_and_without_bom_and_crlf() {
     for save in saves {
         let (home, database) = example_home();
         for name in ["stock.toml", "orders.jsonl"] {
-            fs::write(home.path(name), save(example(name))).unwrap();
+            home.write(name, save(example(name)));
         }
         assert_eq!(home.run(&PUBLISH).expect(0).out, "published 4 messages, confirmed by the broker\n");
         let mut consumer = Service::start(&home, &CONSUME);
@@ -54,10 +54,9 @@ fn check_prepares_every_statement_and_changes_nothing() {
         ),
         ("retention = \"7d\"", "lanes = 2", "stock.toml:6: lanes: the maximum on sqlite is 1"),
     ] {
-        fs::write(home.path("stock.toml"), example("stock.toml").replace(old, new)).unwrap();
+        home.write("stock.toml", example("stock.toml").replace(old, new));
         for command in [&check[..], &CONSUME] {
-            let output = home.run(command).expect(2);
-            assert!(output.err.contains(expected), "{}", output.all());
+            home.run(command).expect_stderr(2, expected);
         }
     }
     assert!(!home.path("queue.db").exists());
@@ -91,20 +90,20 @@ const TENANT: &str = "0af76519-16cd-43dd-8448-eb211c80319c";
 pub(crate) fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> String {
     let home = Home::new();
     // `publish` refuses a type that has no table.
-    fs::write(home.path("ledger.toml"), format!("{PAYMENTS}[on.refunded]\nsql = []")).unwrap();
+    home.write("ledger.toml", format!("{PAYMENTS}[on.refunded]\nsql = []"));
     let payment = r#"{"id":"p-N","type":"paid","account":{"number":9007199254740993},"amount":12345678901234567890.10,"note":"'); DROP TABLE totals; -- :id","final":true,"tags":[1.10]}"#;
     let lines = changes
         .iter()
         .enumerate()
         .map(|(index, (old, new))| payment.replace(old, new).replace("p-N", &format!("p-{index}")) + "\n");
-    fs::write(home.path("in.jsonl"), lines.collect::<String>()).unwrap();
+    home.write("in.jsonl", lines.collect::<String>());
     let common = ["--config", "ledger.toml", "--broker", "sqlqueue:queue.db"];
     home.run(
         &[&["publish", "in.jsonl", "--id", "/id", "--header", &format!("tenant={TENANT}")], &common[..]]
             .concat(),
     )
     .expect(0);
-    fs::write(home.path("ledger.toml"), PAYMENTS).unwrap();
+    home.write("ledger.toml", PAYMENTS);
     let mut consumer = Service::start(&home, &[&["consume", "--database", database], &common[..]].concat());
     consumer.until_logged(totals);
     let log = consumer.stop();
@@ -163,10 +162,7 @@ pub(crate) fn values_are_exact_and_invalid_ones_are_named(database: &str, [decim
 #[test]
 fn on_sqlite_values_are_exact_and_invalid_ones_are_named() {
     let home = Home::new();
-    values_are_exact_and_invalid_ones_are_named(
-        &format!("sqlite:{}", home.path("ledger.db").display()),
-        ["text"; 3],
-    );
+    values_are_exact_and_invalid_ones_are_named(&home.url("sqlite", "ledger.db"), ["text"; 3]);
 }
 
 #[cfg(feature = "postgres")]
@@ -199,15 +195,11 @@ fn on_postgres_check_plans_each_statement() {
     );
     let check = |sql: &str| {
         let config = example("stock.toml").replace("UPDATE stock SET n = n - :qty WHERE sku = :sku", sql);
-        fs::write(home.path("stock.toml"), config).unwrap();
+        home.write("stock.toml", config);
         home.run(&[&CONSUME[..], &["--check", "--database", &database.url()]].concat())
     };
     check("CALL sell(:sku, :qty::int); INSERT INTO stock VALUES (concat(:sku, '!'), 1)").expect(0);
-    assert!(
-        check("INSERT INTO stock VALUES (:sku, :qty) ON CONFLICT (sku) DO NOTHING")
-            .expect(2)
-            .err
-            .contains("stock.toml:10")
-    );
+    check("INSERT INTO stock VALUES (:sku, :qty) ON CONFLICT (sku) DO NOTHING")
+        .expect_stderr(2, "stock.toml:10");
     assert!(query(&database.url(), "SELECT sku FROM stock").is_empty());
 }

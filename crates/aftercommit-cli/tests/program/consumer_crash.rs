@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::crash::{EXPECTED, assert_failed_assertions, log_summary, logs};
+use crate::crash::{EXPECTED, assert_failed_assertions, assert_log, ten_identical_logs};
 use crate::run::{Home, Output};
 use crate::servers::Servers;
 
@@ -18,30 +18,7 @@ fn lab_prints_the_expected_assertions_and_log() {
     let (home, servers) = (Home::new(), Servers::new());
     let output = lab(&home, &servers, &[]).expect(0);
     assert_eq!(output.lines("[assert]"), EXPECTED);
-    assert_eq!(
-        log_summary(&output),
-        [
-            "[producer] mid-1 - - confirmed",
-            "[producer] mid-2 - - confirmed",
-            "[producer] mid-3 - - confirmed",
-            "[consumer] mid-1 1 false received",
-            "[consumer] mid-1 1 false business_committed",
-            "[consumer] mid-1 1 false crash_injected",
-            "[lab] mid-1 - - snapshot",
-            "[consumer] mid-1 1 true received",
-            "[consumer] mid-1 1 true duplicate_skipped",
-            "[consumer] mid-1 1 true done",
-            "[consumer] mid-2 1 false received",
-            "[consumer] mid-2 1 false business_committed",
-            "[consumer] mid-2 1 false done",
-            "[consumer] mid-3 1 false received",
-            "[consumer] mid-3 1 false business_committed",
-            "[consumer] mid-3 1 false done",
-            "[lab] mid-1 - - snapshot",
-            "[lab] mid-2 - - snapshot",
-            "[lab] mid-3 - - snapshot",
-        ]
-    );
+    assert_log(&output, ["false", "true"]);
     let first = output.lines("[producer]")[0].split_once(" level=").unwrap().1;
     let (first, _) = first.split_once(" durationMs=").unwrap();
     assert_eq!(
@@ -87,11 +64,8 @@ fn ten_runs_have_identical_logs_on_either_database() {
     }
     let broker = servers.broker();
     home.run(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker, "--out", "runs"]).expect(0);
-    let logs = logs(&home.path("runs"));
-    assert_eq!(logs.len(), 10);
-    let first = &logs[0];
-    assert!(first.contains("timestamp=<ts> ") && first.contains("durationMs=<ms> "), "{first}");
-    assert!(logs.iter().all(|log| log == first), "the logs differ");
+    let log = ten_identical_logs(&home);
+    assert!(log.contains("timestamp=<ts> ") && log.contains("durationMs=<ms> "), "{log}");
     servers.assert_clean();
 }
 

@@ -1,8 +1,6 @@
 //! A database private to one test, so that leftovers are visible.
 
-use sqlx::{AssertSqlSafe, Connection, PgConnection};
-
-pub(crate) const HELP: &str = "start it with `cargo xtask services up`";
+use crate::service::query;
 
 pub(crate) struct Database {
     name: String,
@@ -11,7 +9,7 @@ pub(crate) struct Database {
 impl Database {
     pub(crate) fn new() -> Self {
         let name = format!("cli_{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
-        sql(&shared(), &format!("CREATE DATABASE {name}"));
+        query(&shared(), &format!("CREATE DATABASE {name}"));
         Self { name }
     }
 
@@ -27,27 +25,16 @@ impl Database {
     /// The schemas that runs have created.
     pub(crate) fn schemas(&self) -> Vec<String> {
         let schemas = "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'aftercommit%'";
-        sql(&self.url(), schemas)
+        query(&self.url(), schemas)
     }
 }
 
 impl Drop for Database {
     fn drop(&mut self) {
-        sql(&shared(), &format!("DROP DATABASE {} WITH (FORCE)", self.name));
+        query(&shared(), &format!("DROP DATABASE {} WITH (FORCE)", self.name));
     }
 }
 
 fn shared() -> String {
     test_servers::services::postgres::url().unwrap()
-}
-
-pub(crate) fn sql(url: &str, text: &str) -> Vec<String> {
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(async {
-        let connected = PgConnection::connect(url).await;
-        let mut conn = connected.unwrap_or_else(|error| panic!("PostgreSQL: {error}; {HELP}"));
-        let rows = sqlx::query_scalar(AssertSqlSafe(text)).fetch_all(&mut conn).await.unwrap();
-        conn.close().await.unwrap();
-        rows
-    })
 }

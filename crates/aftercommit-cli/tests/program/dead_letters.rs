@@ -3,6 +3,7 @@
 mod scans;
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -24,11 +25,22 @@ pub(crate) struct Fixture {
     events: Destination,
     broker: Arc<dyn Broker>,
     runtime: Runtime,
+    pub(crate) home: Home,
 }
 
 impl Fixture {
-    /// Declares both subscriptions.
     pub(crate) fn new(url: &str) -> Self {
+        Self::in_home(Home::new(), url)
+    }
+
+    pub(crate) fn on_sqlqueue() -> Self {
+        let home = Home::new();
+        let url = home.url("sqlqueue", "orders.db");
+        Self::in_home(home, &url)
+    }
+
+    /// Declares both subscriptions.
+    fn in_home(home: Home, url: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let name = format!("orders.{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         let routed = |queue: &str| {
@@ -51,7 +63,7 @@ impl Fixture {
             broker.declare(&audit).await.unwrap();
             broker
         });
-        Self { url: url.to_owned(), billing, audit, events, broker, runtime }
+        Self { url: url.to_owned(), billing, audit, events, broker, runtime, home }
     }
 
     /// Dead-letters a message as the consumer would.
@@ -71,17 +83,20 @@ impl Fixture {
     }
 
     /// Runs a `dlq` command for this consumer.
-    pub(crate) fn dlq(&self, home: &Home, command: &str, more: &[&str]) -> Output {
-        home.run(&[&self.words(command)[..], more].concat())
+    pub(crate) fn dlq(&self, line: &str) -> Output {
+        Output::of(&mut self.command(line))
     }
 
-    pub(crate) fn words<'a>(&'a self, command: &'a str) -> [&'a str; 8] {
-        ["dlq", command, "--broker", &self.url, "--source", &self.billing.source, "--consumer", "billing"]
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = self.home.command(&["dlq"]);
+        command.args(line.split_whitespace());
+        command.args(["--broker", &self.url, "--source", &self.billing.source, "--consumer", "billing"]);
+        command
     }
 
     /// The ids that the program lists.
-    pub(crate) fn listed(&self, home: &Home, more: &[&str]) -> BTreeSet<String> {
-        let listed = self.dlq(home, "list", &[&["--json"], more].concat()).expect(0).json();
+    pub(crate) fn listed(&self, options: &str) -> BTreeSet<String> {
+        let listed = self.dlq(&format!("list --json {options}")).expect(0).json();
         let items = listed.at("/letters").as_array().unwrap().clone();
         items.iter().map(|item| item["messageId"].as_str().unwrap_or("-").to_owned()).collect()
     }
@@ -113,8 +128,7 @@ fn id(message: &Message) -> &[u8] {
 }
 
 /// Lists, shows, replays and discards dead letters. The replay must reach only their own consumer.
-pub(crate) fn scenario(home: &Home, url: &str) {
-    let fixture = Fixture::new(url);
+pub(crate) fn scenario(fixture: &Fixture) {
     let body = b"{\"order\":\xff\x00}";
     let mut tombstone = Message::default().with_id("gone").with_key("order-7");
     tombstone.body = None;
@@ -128,20 +142,17 @@ pub(crate) fn scenario(home: &Home, url: &str) {
 
     let set = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
     // Generous, for a busy machine.
-    let wait = ["--wait", "3s"];
-    assert_eq!(fixture.listed(home, &wait), set(&["stays", "evt-1", "gone", "stays too"]));
+    let wait = "--wait 3s";
+    assert_eq!(fixture.listed(wait), set(&["stays", "evt-1", "gone", "stays too"]));
     // `show` returns at the first match, so the long wait costs nothing.
-    let raw = home
-        .command(&[&fixture.words("show")[..], &["--id", "evt-1", "--raw", "--wait", "30s"]].concat())
-        .output()
-        .unwrap();
+    let raw = fixture.command("show --id evt-1 --raw --wait 30s").output().unwrap();
     assert_eq!(raw.stdout, body, "{}", String::from_utf8_lossy(&raw.stderr));
 
-    let poison = [&["--class", "poison", "--json"], &wait[..]].concat();
-    let would = fixture.dlq(home, "replay", &[&poison[..], &["--dry-run"]].concat()).expect(0).json();
+    let replay = format!("replay --class poison --json {wait}");
+    let would = fixture.dlq(&format!("{replay} --dry-run")).expect(0).json();
     assert_eq!((would.number("replayed"), would.at("/dryRun")), (2, &true.into()));
-    assert_eq!(fixture.dlq(home, "replay", &poison).expect(0).json().number("replayed"), 2);
-    assert_eq!(fixture.listed(home, &wait), set(&["stays", "stays too"]));
+    assert_eq!(fixture.dlq(&replay).expect(0).json().number("replayed"), 2);
+    assert_eq!(fixture.listed(wait), set(&["stays", "stays too"]));
 
     let mut replayed = fixture.received(&fixture.billing, |messages| messages.len() == 2);
     replayed.sort_by_key(|message| id(message).to_vec());
@@ -161,26 +172,25 @@ pub(crate) fn scenario(home: &Home, url: &str) {
         fixture.received(&fixture.audit, |messages| messages.iter().any(|message| id(message) == b"last"));
     assert_eq!(others.len(), 1, "{others:?}");
 
-    let discarded =
-        fixture.dlq(home, "discard", &[&["--all", "--json"], &wait[..]].concat()).expect(0).json();
+    let discarded = fixture.dlq(&format!("discard --all --json {wait}")).expect(0).json();
     assert_eq!(discarded.number("discarded"), 2);
-    assert!(fixture.listed(home, &wait).is_empty());
+    assert!(fixture.listed(wait).is_empty());
 }
 
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
 fn commands_work_on_rabbitmq_with_a_postgres_inbox() {
-    let (home, servers) = (Home::new(), crate::servers::Servers::new());
-    scenario(&home, &servers.broker());
+    let servers = crate::servers::Servers::new();
+    scenario(&Fixture::new(&servers.broker()));
 
     // The inbox may be in PostgreSQL, in a schema of its own.
     let (fixture, database) = (Fixture::new(&servers.broker()), servers.database());
     fixture.dead_letter(&Message::new("{}").with_id("done"), FailureClass::Invariant);
-    let replay = ["--all", "--json", "--wait", "3s", "--schema", "shop", "--database", &database];
-    assert!(fixture.dlq(&home, "replay", &replay).expect(3).json().text("remedy").contains("--schema NAME"));
-    home.run(&["migrate", "--schema", "shop", "--database", &database]).expect(0);
-    let handled = "INSERT INTO shop.inbox_messages (consumer_name, message_id) VALUES ('billing', 'done') RETURNING message_id";
-    crate::database::sql(&database, handled);
-    let kept = fixture.dlq(&home, "replay", &replay).expect(1).json();
+    let replay = format!("replay --all --json --wait 3s --schema shop --database {database}");
+    assert!(fixture.dlq(&replay).expect(3).json().text("remedy").contains("--schema NAME"));
+    fixture.home.run(&["migrate", "--schema", "shop", "--database", &database]).expect(0);
+    let handled = "INSERT INTO shop.inbox_messages (consumer_name, message_id) VALUES ('billing', 'done')";
+    crate::service::query(&database, handled);
+    let kept = fixture.dlq(&replay).expect(1).json();
     assert_eq!((kept.number("left"), kept.at("/letters/0/kept")), (1, &"applied".into()));
 }

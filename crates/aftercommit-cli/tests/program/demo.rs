@@ -1,6 +1,12 @@
 //! The `demo` command.
 
-use crate::role::signal_role;
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Signal, kill_process};
+
+use crate::role::{read_until, signal_role};
 use crate::run::{Home, Output};
 
 /// Checks the figures that hold on every broker.
@@ -62,11 +68,6 @@ fn confirm_first_loses_orders_and_reports_the_violation() {
 
 #[test]
 fn progress_is_reported_while_a_child_process_is_frozen() {
-    use rustix::process::{Signal, kill_process};
-    use std::io::{BufRead, BufReader, Read};
-    use std::process::Stdio;
-    use std::time::{Duration, Instant};
-
     let home = Home::new();
     let mut child = home.command(&["demo"]).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(child.stderr.take().unwrap());
@@ -89,10 +90,6 @@ fn progress_is_reported_while_a_child_process_is_frozen() {
 /// Unhandled messages are still queued, so the run proves nothing about the guarantee.
 #[test]
 fn externally_killed_child_is_not_reported_as_a_violation() {
-    use rustix::process::Signal;
-    use std::io::{BufRead, BufReader, Read};
-    use std::process::Stdio;
-
     for (step, expected) in
         [("publishing", "the producer was killed"), ("crash 4", "draining the queue was killed")]
     {
@@ -101,9 +98,7 @@ fn externally_killed_child_is_not_reported_as_a_violation() {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut steps = BufReader::new(child.stderr.take().unwrap());
         let mut err = String::new();
-        while !err.lines().any(|line| line.starts_with(step)) {
-            assert!(steps.read_line(&mut err).unwrap() > 0, "exited early: {err}");
-        }
+        read_until(&mut steps, &mut err, step);
         signal_role(&home, &child, Signal::KILL);
         steps.read_to_string(&mut err).unwrap();
         let output = child.wait_with_output().unwrap();

@@ -31,7 +31,7 @@ pub(crate) fn assert_named(findings: &[String], level: &str, words: &[&str]) {
 #[test]
 fn valid_installation_passes_and_is_not_changed() {
     let (home, _) = example_home();
-    home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
+    home.migrate("sqlite:stock.db");
     home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     let before = files(&home);
     let output = home.run(&["doctor", "--config", "stock.toml"]).expect(0);
@@ -44,8 +44,7 @@ fn valid_installation_passes_and_is_not_changed() {
         files.into_iter().filter(|(path, _)| !path.to_str().unwrap().contains("queue.db"))
     };
     assert!(others(files(&home)).eq(others(before)));
-    std::fs::write(home.path("stock.toml"), example("stock.toml").replace("UPDATE stock", "UPDATE stok"))
-        .unwrap();
+    home.write("stock.toml", example("stock.toml").replace("UPDATE stock", "UPDATE stok"));
     assert!(home.run(&["doctor", "--config", "stock.toml"]).expect(1).out.contains("no such table: stok"));
 }
 
@@ -83,7 +82,7 @@ fn unsafe_postgres_settings_are_reported_even_without_tables() {
     assert_named(&found, "error", &["the inbox and outbox: they cannot be used as they are"]);
     assert!(query(&url, "SELECT tablename::text FROM pg_tables WHERE schemaname = 'public'").is_empty());
 
-    Home::new().run(&["migrate", "--database", &url]).expect(0);
+    Home::new().migrate(&url);
     query(&url, "ALTER TABLE outbox_events SET UNLOGGED");
     assert_named(&findings(&["--database", &url], 1), "error", &["outbox_events is unlogged", "SET LOGGED"]);
     let accepted = findings(&["--database", &url, "--allow-unsafe-commit"], 0);

@@ -8,7 +8,7 @@ use crate::service::{Service, example_home, get};
 fn consumer_serves_its_metrics_and_logs_only_json() {
     let (home, _) = example_home();
     home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
-    std::fs::write(home.path("bad.jsonl"), r#"{"orderId": "a\nb\u009b"}"#).unwrap();
+    home.write("bad.jsonl", r#"{"orderId": "a\nb\u009b"}"#);
     home.run(&["publish", "bad.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     let mut consumer = Service::start(
         &home,
@@ -33,19 +33,9 @@ fn consumer_serves_its_metrics_and_logs_only_json() {
 #[test]
 fn relay_is_not_ready_while_its_consumer_has_no_queue() {
     let (home, _) = example_home();
-    home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
-    let relay = [
-        "relay",
-        "--database",
-        "sqlite:stock.db",
-        "--broker",
-        "sqlqueue:queue.db",
-        "--consumer",
-        "c",
-        "--source",
-        "s",
-    ];
-    let mut relay = Service::start(&home, &[&relay[..], &["--listen", "127.0.0.1:0"]].concat());
+    home.migrate("sqlite:stock.db");
+    let line = "relay --database sqlite:stock.db --broker sqlqueue:queue.db --consumer c --source s --listen 127.0.0.1:0";
+    let mut relay = Service::start(&home, &line.split(' ').collect::<Vec<_>>());
     let address = relay.address();
     relay.until("the reason", |_| get(&address, "/readyz").1.starts_with("routes: "));
     assert_eq!(["/healthz", "/readyz"].map(|path| get(&address, path).0), [200, 503]);
@@ -62,33 +52,21 @@ fn unusable_listen_address_is_named() {
     let error: serde_json::Value =
         serde_json::from_str(&listen(&taken.local_addr().unwrap().to_string()).expect(3).err).unwrap();
     assert!(error["message"].as_str().unwrap().starts_with("failed to listen on 127.0.0.1:"), "{error}");
-    assert!(listen("9464").expect(2).err.contains("expected HOST:PORT"));
+    listen("9464").expect_stderr(2, "expected HOST:PORT");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
 fn wait_ends_on_timeout_or_signal_and_skips_a_refused_login() {
     let ((home, _), port) = (example_home(), test_servers::ports::reserve().unwrap());
-    let relay = [
-        "relay",
-        "--broker",
-        "sqlqueue:queue.db",
-        "--database",
-        &format!("postgres://127.0.0.1:{}/db", port.get()),
-    ];
-    assert!(
-        home.run(&[&relay[..], &["--wait", "1s"]].concat()).expect(3).err.contains("waiting for a server")
-    );
+    let closed = format!("postgres://127.0.0.1:{}/db", port.get());
+    let relay = ["relay", "--broker", "sqlqueue:queue.db", "--database", &closed];
+    home.run(&[&relay[..], &["--wait", "1s"]].concat()).expect_stderr(3, "waiting for a server");
     assert!(!home.run(&relay).expect(3).err.contains("waiting"));
     let mut waiting = Service::start(&home, &[&relay[..], &["--wait"]].concat());
     waiting.until_logged("waiting for a server");
     waiting.stop();
     let unknown_role = test_servers::services::postgres::url().unwrap().replacen("://", "://no-such-", 1);
-    assert!(
-        !home
-            .run(&[&relay[..4], &[&unknown_role, "--wait", "20s"]].concat())
-            .expect(3)
-            .err
-            .contains("waiting")
-    );
+    let refused = home.run(&[&relay[..4], &[&unknown_role, "--wait", "20s"]].concat()).expect(3);
+    assert!(!refused.err.contains("waiting"));
 }

@@ -203,7 +203,7 @@ fn unwritable_output_folder_is_detected_before_the_run() {
     let home = Home::new();
     // The output folder exists, but a file has the name of the experiment's subfolder.
     std::fs::create_dir(home.path("runs")).unwrap();
-    std::fs::write(home.path("runs/sqlqueue-sqlite-consumer-crash"), "").unwrap();
+    home.write("runs/sqlqueue-sqlite-consumer-crash", "");
     for out in ["runs", "/proc/self"] {
         let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", out]).expect(3);
         let location = format!("cannot write to the run archive {out}/sqlqueue-sqlite-consumer-crash");
@@ -219,7 +219,7 @@ fn unwritable_output_folder_is_detected_before_the_run() {
 #[test]
 fn uncreatable_output_folder_is_detected_before_the_run() {
     let home = Home::new();
-    std::fs::write(home.path("file"), "").unwrap();
+    home.write("file", "");
     let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "file/runs"]).expect(3);
     assert!(output.out.is_empty() && output.err.contains("file/runs"), "{}", output.all());
 }

@@ -1,6 +1,6 @@
 //! Interrupts a run while a server is unresponsive.
 
-use std::io::{BufRead, Read};
+use std::io::Read as _;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use aftercommit_conformance::proxy::Proxy;
 use rustix::process::Signal;
 
 use crate::interrupted::{signal, wait_for_crash};
+use crate::role::read_until;
 use crate::run::Home;
 use crate::servers::Servers;
 
@@ -72,12 +73,6 @@ pub(crate) fn interrupted(
     assert!(!stderr.contains("guest"), "{stderr}");
     home.assert_clean();
     (stderr, took)
-}
-
-fn read_until(steps: &mut impl BufRead, stderr: &mut String, text: &str) {
-    while !stderr.lines().any(|line| line.starts_with(text)) {
-        assert!(steps.read_line(stderr).unwrap() > 0, "exited early: {stderr}");
-    }
 }
 
 /// Checks that each leftover is listed with its server and a cleanup command.

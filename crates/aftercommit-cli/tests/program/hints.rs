@@ -9,7 +9,7 @@ pub(crate) const CHECK_RUNNING: &str = "check that the server is running";
 const NOT_AMQP: &str = "did not respond with AMQP";
 const NOT_POSTGRES: &str = "did not respond like PostgreSQL";
 
-pub(crate) fn assert_advice(arguments: &[&str], expected: &[&str]) -> Output {
+fn assert_advice(arguments: &[&str], expected: &[&str]) -> Output {
     let output = Home::new().run(arguments).expect(3);
     for text in expected {
         assert!(output.err.contains(text), "no {text:?} in\n{}", output.all());
@@ -18,6 +18,19 @@ pub(crate) fn assert_advice(arguments: &[&str], expected: &[&str]) -> Output {
     assert_eq!(output.err.contains(CHECK_RUNNING), advises_start, "{}", output.all());
     assert!(!output.all().contains("secret") && !output.all().contains("cargo xtask"), "{}", output.all());
     output
+}
+
+/// Runs `demo` on this broker.
+pub(crate) fn assert_broker_advice(broker: &str, expected: &[&str]) -> Output {
+    assert_advice(&["demo", "--broker", broker], expected)
+}
+
+/// Checks that `demo` refuses each URL with its text, and shows no part of a secret.
+pub(crate) fn assert_refused(urls: &[(&str, &str)]) {
+    for &(url, expected) in urls {
+        let output = crate::errors::fails(&["demo", "--broker", url], 2, &["--broker: ", expected]);
+        assert!(!output.all().contains("cret"), "{}", output.all());
+    }
 }
 
 /// Starts a server that sends this response to every client, and returns its address.
@@ -42,22 +55,22 @@ fn with_path(url: &str, path: &str) -> String {
 fn refused_broker_access_advises_on_the_login_or_vhost() {
     let url = test_servers::services::rabbitmq::url().unwrap();
     let wrong = url.replacen("guest:guest", "guest:secret", 1);
-    assert_advice(&["demo", "--broker", &wrong], &["refused access", "check the user, password"]);
+    assert_broker_advice(&wrong, &["refused access", "check the user, password"]);
     let missing = with_path(&url, "no-such-host");
-    assert_advice(&["demo", "--broker", &missing], &["refused access", "rabbitmqctl add_vhost"]);
+    assert_broker_advice(&missing, &["refused access", "rabbitmqctl add_vhost"]);
 }
 
 #[test]
 fn wrong_amqp_protocol_is_distinguished_from_a_closed_port() {
     let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
-    assert_advice(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[NOT_AMQP]);
-    assert_advice(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
+    assert_broker_advice(&format!("amqp://u:secret@{http}"), &[NOT_AMQP]);
+    assert_broker_advice(&format!("amqps://u:secret@{http}"), &[NOT_AMQP]);
     let closing = mock_tcp(b"");
-    assert_advice(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
+    assert_broker_advice(&format!("amqp://u:secret@{closing}"), &[NOT_AMQP]);
     // TLS to a plain-text port.
     let url = test_servers::services::rabbitmq::url().unwrap();
-    assert_advice(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
-    assert_advice(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[CHECK_RUNNING]);
+    assert_broker_advice(&url.replacen("amqp:", "amqps:", 1), &[NOT_AMQP]);
+    assert_broker_advice("amqp://u:secret@127.0.0.1:1", &[CHECK_RUNNING]);
 }
 
 /// A PostgreSQL startup error with this SQLSTATE. Its text is not English, so the advice must come from the code.
@@ -140,11 +153,11 @@ fn wrong_postgres_protocol_is_distinguished_from_a_closed_port() {
 #[test]
 fn sqlite_file_error_does_not_advise_starting_a_server() {
     let home = Home::new();
-    std::fs::write(home.path("text.db"), "no database, however long one reads in it").unwrap();
+    home.write("text.db", "no database, however long one reads in it");
     for (file, expected) in
         [("missing/x.db", "the folder must exist"), ("text.db", "not an SQLite database"), ("tmp", "path")]
     {
-        let url = format!("sqlite:{}", home.path(file).display());
+        let url = home.url("sqlite", file);
         assert_advice(&["migrate", "--database", &url], &[file, expected]);
     }
 }

@@ -2,12 +2,10 @@
 
 mod mirror;
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use crate::job::Job;
-use crate::run::{Output, assert_prints};
+use crate::run::Output;
 
 const SCHEMA: &str = r#"CREATE TABLE products (id int PRIMARY KEY, "Full Name" text NOT NULL, price numeric(12,2), released date, seen int DEFAULT 0)"#;
 
@@ -21,7 +19,7 @@ const EVENT: &str = r#"{
 }"#;
 
 fn init(job: &Job, sample: &str, more: &[&str]) -> Output {
-    fs::write(job.home.path("sample.json"), sample).unwrap();
+    job.home.write("sample.json", sample);
     job.home.run(&[&["init", "--sample", "sample.json", "--database", &job.database], more].concat())
 }
 
@@ -35,13 +33,9 @@ pub(crate) fn try_samples(job: &Job, config: &str, more: &[&str]) -> Output {
 fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) {
     let job = Job::new(database, SCHEMA, "");
     init(&job, EVENT, &["--table", "products", "--output", "0.toml"]).expect(0);
-    assert!(
-        fs::read_to_string(job.home.path("0.toml"))
-            .unwrap()
-            .contains("# Not in the sample, and so not written: ")
-    );
-    assert_prints(
-        &try_samples(&job, "0.toml", &[]).expect(0),
+    assert!(job.home.read("0.toml").contains("# Not in the sample, and so not written: "));
+    try_samples(&job, "0.toml", &[]).expect_prints(
+        0,
         &[
             "sample.json:1: id evt_1, type product.created, key 7\n",
             ":Full_Name = 'it''s'",
@@ -49,7 +43,7 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
             ": 1 row",
         ],
     );
-    assert_eq!(job.rows("SELECT 'x' FROM products").len(), 0);
+    assert_eq!(job.count("products"), 0);
     for (sample, options, expected) in [
         (EVENT, &["--table", "products", "--output", "0.toml"][..], "failed to create 0.toml"),
         (EVENT, &["--table", "prodcuts"], "the table prodcuts does not exist"),
@@ -57,8 +51,7 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
         ("{\n\"a\": 1,\n}", &["--table", "products"], "sample.json:3: invalid JSON"),
         ("", &["--table", "products"], "sample.json is empty"),
     ] {
-        let output = init(&job, sample, options).expect(2);
-        assert!(output.err.contains(expected), "{}", output.all());
+        init(&job, sample, options).expect_stderr(2, expected);
     }
 }
 
@@ -66,7 +59,7 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
 pub(crate) fn init_and_try(job: &Job, table: &str, samples: &[Value]) -> (String, String) {
     let samples: String = samples.iter().map(|sample| format!("{sample}\n")).collect();
     let written = init(job, &samples, &["--table", table]).expect(0);
-    fs::write(job.home.path("written.toml"), &written.out).unwrap();
+    job.home.write("written.toml", &written.out);
     (written.err, try_samples(job, "written.toml", &[]).expect(0).out)
 }
 
@@ -80,7 +73,7 @@ fn guess_gives_the_right_value_or_refuses_it(database: Option<String>) {
     init(&job, &change("at", Value::Null), &["--table", "t", "--output", "mirror.toml"]).expect(0);
     let released =
         if job.database.starts_with("mysql:") { include_str!("init/released_mysql.toml") } else { RELEASED };
-    fs::write(job.home.path("released.toml"), released).unwrap();
+    job.home.write("released.toml", released);
     let millis = 1_782_900_000_000_u64;
     for (column, value, expected) in [
         ("opens", json!(37_800_000), Some("10:30:00")),
@@ -90,32 +83,32 @@ fn guess_gives_the_right_value_or_refuses_it(database: Option<String>) {
         ("at", json!(millis * 1000), None),
         ("at", json!(millis), Some("2026-07-01 10:00:00")),
     ] {
-        fs::write(job.home.path("sample.json"), change(column, value)).unwrap();
+        job.home.write("sample.json", change(column, value));
         for (config, fix) in [("mirror.toml", "set `types"), ("released.toml", "remove `guessed`")] {
             let tried = try_samples(&job, config, &[]).expect(i32::from(expected.is_none()));
             assert!(tried.out.replace('T', " ").contains(expected.unwrap_or(fix)), "{}", tried.all());
         }
     }
-    fs::write(job.home.path("sample.json"), change("at", json!(millis / 1000))).unwrap();
-    assert_prints(&try_samples(&job, "released.toml", &[]).expect(1), &["remove `guessed`"]);
+    job.home.write("sample.json", change("at", json!(millis / 1000)));
+    try_samples(&job, "released.toml", &[]).expect_prints(1, &["remove `guessed`"]);
 
     let run_plain = |sample: Value, message: Value| {
         let written = init(&job, &sample.to_string(), &["--table", "t"]).expect(0);
-        assert_prints(&written, &["does not state the unit of"]);
-        fs::write(job.home.path("plain.toml"), written.out).unwrap();
-        fs::write(job.home.path("sample.json"), message.to_string()).unwrap();
+        written.assert_prints(&["does not state the unit of"]);
+        job.home.write("plain.toml", written.out);
+        job.home.write("sample.json", message.to_string());
         try_samples(&job, "plain.toml", &[])
     };
     for sample in [json!({"id": 1, "due": 20_260_403}), json!({"id": 1, "opens": 3600})] {
-        assert_prints(&run_plain(sample.clone(), sample).expect(1), &["remove `guessed`"]);
+        run_plain(sample.clone(), sample).expect_prints(1, &["remove `guessed`"]);
     }
     let tried = run_plain(json!({"id": 1, "at": 253_402_300_799_000_u64}), json!({"id": 1, "at": millis}));
-    assert_prints(&tried.expect(0), &["'2026-07-01T10:00:00Z'"]);
+    tried.expect_prints(0, &["'2026-07-01T10:00:00Z'"]);
 
     let deleted = change("note", json!("a")) + "\n{\"op\":\"d\",\"before\":{\"id\":1}}\nnull";
-    fs::write(job.home.path("sample.json"), deleted).unwrap();
+    job.home.write("sample.json", deleted);
     let tried = try_samples(&job, "released.toml", &[]).expect(0);
-    assert_prints(&tried, &["DELETE at line", "type tombstone\n  no statements"]);
+    tried.assert_prints(&["DELETE at line", "type tombstone\n  no statements"]);
     assert_eq!(tried.out.matches(": 1 row").count(), 2, "{}", tried.all());
 }
 
@@ -125,11 +118,11 @@ fn column_without_a_scale_does_not_imply_zero() {
         Job::new(None, "CREATE TABLE t (id int PRIMARY KEY, at, opens, due, n, price numeric, note)", "");
     let sample = json!({"after": {"id": 1, "price": "B88="}, "op": "c"}).to_string();
     init(&job, &sample, &["--table", "t", "--output", "mirror.toml"]).expect(0);
-    fs::write(job.home.path("released.toml"), RELEASED).unwrap();
+    job.home.write("released.toml", RELEASED);
     for (config, fix) in
         [("mirror.toml", "connect_decimal(SCALE)"), ("released.toml", "set the parameter's `scale`")]
     {
-        assert_prints(&try_samples(&job, config, &[]).expect(1), &[fix]);
+        try_samples(&job, config, &[]).expect_prints(1, &[fix]);
     }
 }
 
@@ -154,11 +147,10 @@ params.id.integer = "/id"
 "#;
     let job = Job::new(database, SCHEMA, config);
     let samples = [("a", "1"), ("a", "1"), ("a", "2"), ("b", "1"), ("c", "\"x\""), ("d", "2")];
-    fs::write(
-        job.home.path("sample.json"),
+    job.home.write(
+        "sample.json",
         samples.map(|(event, id)| format!("{{\"event\":\"{event}\",\"id\":{id}}}\n")).concat(),
-    )
-    .unwrap();
+    );
     let tried = try_samples(&job, "c.toml", &["--type", "created"]).expect(1);
     let results = Vec::from_iter(tried.lines("  ").into_iter().filter(|line| !line.starts_with("  :")));
     let expected = [

@@ -1,14 +1,14 @@
 //! An interrupted run leaves no process, queue, schema or file behind.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read as _};
 use std::process::{Child, ChildStderr, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::role::Suspended;
+use crate::role::{Suspended, read_until};
 use crate::run::Home;
 use crate::servers::Servers;
+use crate::service::eventually_within;
 
 /// Starts the demo and waits for crash `number`, after which another consumer is running.
 fn after_crash(number: u8, home: &Home, servers: &Servers) -> (Child, BufReader<ChildStderr>) {
@@ -27,11 +27,7 @@ pub(crate) fn wait_for_crash(
 ) -> (Child, BufReader<ChildStderr>) {
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(child.stderr.take().unwrap());
-    let mut stderr = String::new();
-    while !stderr.lines().last().is_some_and(|line| line.starts_with(&format!("crash {number}"))) {
-        let read = steps.read_line(&mut stderr).unwrap();
-        assert!(read > 0, "exited early; if a server is missing: `cargo xtask services up`\n{stderr}");
-    }
+    read_until(&mut steps, &mut String::new(), &format!("crash {number}"));
     // Suspend the run, which could otherwise finish while the servers respond.
     let suspended = Suspended::new(&child);
     assert!(resources_exist(), "the run's resources should exist while it runs");
@@ -40,29 +36,29 @@ pub(crate) fn wait_for_crash(
 }
 
 pub(crate) fn signal(child: &Child, signal: Signal) {
-    kill_process(Pid::from_raw(child.id().try_into().unwrap()).unwrap(), signal).unwrap();
+    kill_process(Pid::from_child(child), signal).unwrap();
 }
 
 #[test]
 fn ctrl_c_removes_all_resources() {
-    interrupted_by(Signal::INT);
+    interrupted_by(&[Signal::INT]);
 }
 
 #[test]
 fn sigterm_removes_all_resources() {
-    interrupted_by(Signal::TERM);
+    interrupted_by(&[Signal::TERM]);
 }
 
 /// Ctrl-\\ in a terminal.
 #[test]
 fn sigquit_removes_all_resources() {
-    interrupted_by(Signal::QUIT);
+    interrupted_by(&[Signal::QUIT]);
 }
 
 /// The terminal is closed.
 #[test]
 fn sighup_removes_all_resources() {
-    interrupted_by(Signal::HUP);
+    interrupted_by(&[Signal::HUP]);
 }
 
 /// As under `nohup`.
@@ -86,7 +82,7 @@ fn ignored_sighup_does_not_interrupt_the_run() {
 /// `timeout` signals the program and then its group.
 #[test]
 fn consecutive_signals_count_as_one_on_servers() {
-    interrupted_by_all(&[Signal::TERM, Signal::INT, Signal::QUIT]);
+    interrupted_by(&[Signal::TERM, Signal::INT, Signal::QUIT]);
 }
 
 #[test]
@@ -95,10 +91,6 @@ fn consecutive_signals_count_as_one_on_files() {
     let (child, steps) = wait_for_crash(1, home.command(&["demo"]), &|| true);
     assert_exits_cleanly(child, steps, &[Signal::TERM, Signal::INT]);
     home.assert_clean();
-}
-
-fn interrupted_by(kind: Signal) {
-    interrupted_by_all(&[kind]);
 }
 
 pub(crate) fn assert_exits_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
@@ -113,7 +105,7 @@ pub(crate) fn assert_exits_cleanly(mut child: Child, mut steps: BufReader<ChildS
     assert!(rest.contains("interrupted") && !again, "{rest}");
 }
 
-fn interrupted_by_all(signals: &[Signal]) {
+fn interrupted_by(signals: &[Signal]) {
     let (home, servers) = (Home::new(), Servers::new());
     let (child, steps) = after_crash(1, &home, &servers);
     assert_exits_cleanly(child, steps, signals);
@@ -129,11 +121,7 @@ fn sigkill_leaves_no_child_process() {
     let (mut child, _steps) = after_crash(4, &home, &servers);
     signal(&child, Signal::KILL);
     child.wait().unwrap();
-    let end = Instant::now() + Duration::from_secs(30);
-    while !home.processes().is_empty() {
-        assert!(Instant::now() < end, "still running: {:?}", home.processes());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    assert!(eventually_within(30, || home.processes().is_empty()), "still running: {:?}", home.processes());
 }
 
 /// As in `aftercommit lab … | head -1`, the run still cleans up.

@@ -3,12 +3,11 @@
 mod hints;
 pub(crate) mod node;
 
-use std::time::{Duration, Instant};
-
 use aftercommit_conformance::proxy::Proxy;
 
+use crate::dead_letters::{Fixture, scenario};
 use crate::frozen::proxy_to;
-use crate::run::Home;
+use crate::service::eventually_within;
 use crate::suite::{Broker, suite};
 
 struct Kafka;
@@ -43,19 +42,18 @@ impl Broker for Kafka {
     }
 
     fn clean_up(commands: &[&str], run: &str) {
-        let end = Instant::now() + Duration::from_secs(60);
-        while node::has_members(&format!("orders.demo.{run}.inventory-service")) {
-            assert!(Instant::now() < end, "the dead member's session has not expired");
-        }
+        let group = format!("orders.demo.{run}.inventory-service");
+        assert!(
+            eventually_within(60, || !node::has_members(&group)),
+            "the dead member's session has not expired"
+        );
         // Bypass the proxy: if thawed, it would forward the run's earlier requests.
         let proxy = format!("127.0.0.1:{}", node::proxied(0).advertised);
         for command in commands {
             node::run_printed(&command.replacen(&proxy, &node::address(), 1)).unwrap();
         }
-        let end = Instant::now() + Duration::from_secs(60);
-        while !node::resources("orders.demo", run).is_empty() {
-            assert!(Instant::now() < end, "not removed: {:?}", node::resources("orders.demo", run));
-        }
+        let left = || node::resources("orders.demo", run);
+        assert!(eventually_within(60, || left().is_empty()), "not removed: {:?}", left());
     }
 
     fn check_versions(client: &str, broker: &str) {
@@ -69,7 +67,7 @@ impl Broker for Kafka {
 /// With one partition, skipped dead letters block the offset and must be moved.
 #[test]
 fn replay_reaches_only_the_original_consumer() {
-    crate::dead_letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
+    scenario(&Fixture::new(&format!("{}&partitions=1", node::url())));
 }
 
 #[test]

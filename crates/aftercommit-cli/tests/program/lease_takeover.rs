@@ -51,12 +51,3 @@ on!(kafka, super::with_postgres(test_servers::services::kafka::url()));
 on!(pulsar, super::with_postgres(test_servers::services::pulsar::url()));
 #[cfg(all(feature = "rocketmq", feature = "postgres"))]
 on!(rocketmq, super::with_postgres(test_servers::services::rocketmq::url()));
-
-#[test]
-fn counter_experiment_of_another_experiment_is_refused() {
-    let home = Home::new();
-    for (experiment, counter) in [("lease-takeover", "no-inbox"), ("consumer-crash", "no-fencing")] {
-        let output = home.run(&["lab", "sqlqueue", experiment, "--counter", counter]).expect(2);
-        assert!(output.err.contains(&format!("not of {experiment}")), "{}", output.all());
-    }
-}

@@ -1,6 +1,7 @@
 //! The `migrate` command.
 
 use crate::run::Home;
+use crate::service::query;
 
 #[test]
 fn migrate_creates_the_sqlite_tables_once() {
@@ -8,10 +9,9 @@ fn migrate_creates_the_sqlite_tables_once() {
     let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0).out;
     assert!(migrate().starts_with("created the inbox_ and outbox_ tables in inventory.db"));
     assert!(migrate().starts_with("nothing to do"));
-    let output = home.run(&["migrate", "--database", "sqlite:missing/inventory.db"]).expect(3);
-    assert!(output.err.contains("missing/inventory.db"), "{}", output.all());
-    let output = home.run(&["migrate"]).expect(2);
-    assert!(output.err.contains("pass --database URL"), "{}", output.all());
+    home.run(&["migrate", "--database", "sqlite:missing/inventory.db"])
+        .expect_stderr(3, "missing/inventory.db");
+    home.run(&["migrate"]).expect_stderr(2, "pass --database URL");
     home.run(&["migrate", "--database", "sqlite:inventory.db", "--schema", "shop"]).expect(2);
 }
 
@@ -23,9 +23,9 @@ fn migrate_leaves_only_the_database_file() {
         let all = std::fs::read_dir(home.path("")).unwrap().map(|entry| entry.unwrap().file_name());
         all.filter(|name| name != "tmp").collect::<Vec<_>>()
     };
-    home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0);
+    home.migrate("sqlite:inventory.db");
     assert_eq!(files(), ["inventory.db"]);
-    home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0);
+    home.migrate("sqlite:inventory.db");
     assert_eq!(files(), ["inventory.db"]);
 }
 
@@ -44,7 +44,7 @@ fn sqlite_url_without_a_plain_file_path_is_refused() {
     }
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 1, "only tmp should exist");
     let absolute = format!("sqlite://{}", home.path("a%20b.db").display());
-    home.run(&["migrate", "--database", &absolute]).expect(0);
+    home.migrate(&absolute);
     assert!(home.path("a b.db").exists());
 }
 
@@ -56,69 +56,53 @@ fn migrate_creates_the_tables_in_a_postgres_schema_once() {
     let migrate = |schema: &str| home.run(&["migrate", "--database", &database, "--schema", schema]);
     assert!(migrate("shop").expect(0).out.ends_with("in the schema shop, version 4\n"));
     assert!(migrate("shop").expect(0).out.starts_with("nothing to do"));
-    assert!(migrate("Shop 2").expect(2).err.contains("schema"));
+    migrate("Shop 2").expect_stderr(2, "schema");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
 fn printed_sql_leaves_migrate_nothing_to_do_until_the_versions_are_truncated() {
-    use crate::database::{Database, sql};
-    let (home, database) = (Home::new(), Database::new());
+    let (home, database) = (Home::new(), crate::database::Database::new());
     let migrate = |flag: &str, value: &str| {
         home.run(&["migrate", flag, value, "--schema", "Shop", "--table-prefix", "a_"]).expect(0).out
     };
-    sql(&database.url(), &migrate("--print", "postgres"));
+    query(&database.url(), &migrate("--print", "postgres"));
     assert!(migrate("--database", &database.url()).starts_with("nothing to do"));
-    sql(&database.url(), r#"TRUNCATE "Shop".a_inbox_schema_versions"#);
+    query(&database.url(), r#"TRUNCATE "Shop".a_inbox_schema_versions"#);
     assert!(
         migrate("--database", &database.url()).starts_with("restored the rows of a_inbox_schema_versions")
     );
     home.run(&["migrate", "--print", "postgres", "--database", &database.url()]).expect(2);
 }
 
-const FOREIGN: &str = "CREATE TABLE inbox_messages (a text)";
-const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2";
+/// `url` must name an empty database, and `fix` is the option that selects other tables.
+fn incompatible_tables_are_reported(url: &str, fix: &str) {
+    let home = Home::new();
+    let expect_refusal = |cause: &str| {
+        let output = home.run(&["migrate", "--database", url]).expect_stderr(3, cause).expect_stderr(3, fix);
+        assert!(!output.err.contains("prefix") && !output.err.contains("processes"), "{}", output.all());
+    };
+    query(url, "CREATE TABLE inbox_messages (a text)");
+    expect_refusal("a table name is already in use");
+    query(url, "DROP TABLE inbox_messages");
+    home.migrate(url);
+    query(url, "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2");
+    expect_refusal("run a newer program");
+}
 
 #[test]
 fn incompatible_sqlite_tables_are_reported_with_a_fix() {
-    for (before, text, hint) in
-        [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
-    {
-        let home = Home::new();
-        let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]);
-        if before {
-            migrate().expect(0);
-        }
-        crate::service::sqlite(&home, "inventory.db", text);
-        let output = migrate().expect(3);
-        assert!(
-            output.err.contains(hint) && output.err.contains("--database sqlite:FILE"),
-            "{}",
-            output.all()
-        );
-        assert!(!output.err.contains("prefix") && !output.err.contains("processes"), "{}", output.all());
-    }
+    let home = Home::new();
+    incompatible_tables_are_reported(&home.url("sqlite", "inventory.db"), "--database sqlite:FILE");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
 fn incompatible_postgres_tables_are_reported_with_a_fix() {
-    use crate::database::{Database, sql};
-    for (before, text, hint) in
-        [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
-    {
-        let (home, database) = (Home::new(), Database::new());
-        let migrate = || home.run(&["migrate", "--database", &database.url()]);
-        if before {
-            migrate().expect(0);
-        }
-        sql(&database.url(), text);
-        let output = migrate().expect(3);
-        assert!(output.err.contains(hint) && output.err.contains("--schema NAME"), "{}", output.all());
-        assert!(!output.err.contains("prefix") && !output.err.contains("processes"), "{}", output.all());
-        let output = home.run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]).expect(3);
-        assert!(output.err.contains("PostgreSQL reserves names that start with pg_"), "{}", output.all());
-    }
+    let database = crate::database::Database::new();
+    incompatible_tables_are_reported(&database.url(), "--schema NAME");
+    let reserved = Home::new().run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]);
+    reserved.expect_stderr(3, "PostgreSQL reserves names that start with pg_");
 }
 
 #[cfg(feature = "postgres")]
@@ -129,7 +113,7 @@ fn blocked_migration_names_the_lock_holder() {
     use std::io::{BufRead, BufReader};
 
     let (home, database) = (Home::new(), Database::new());
-    home.run(&["migrate", "--database", &database.url()]).expect(0);
+    home.migrate(&database.url());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (holder, pid) = runtime.block_on(async {
         let mut conn = PgConnection::connect(&database.url()).await.unwrap();

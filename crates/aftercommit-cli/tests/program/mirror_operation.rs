@@ -2,8 +2,6 @@
 
 mod overflow;
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use crate::job::Job;
@@ -80,9 +78,7 @@ fn conflict_with_a_foreign_row_survives_a_restart_and_clears_without_traffic() {
     until_readiness(&mut mirror, 503, "the row (1) of");
     let (_, metrics) = get(&mirror.address(), "/metrics");
     assert!(metrics.contains("aftercommit_mirror_deferred_rows{consumer=\"c\",source=\"s\"} 1"), "{metrics}");
-    mirror.until("doctor", |_| {
-        job.home.run(&["doctor", "--config", "c.toml"]).out.contains("a change is deferred")
-    });
+    mirror.until("doctor", |_| job.run("doctor").out.contains("a change is deferred"));
     job.rows("DELETE FROM t WHERE id = 9");
     until_readiness(&mut mirror, 200, "");
     assert_eq!(rows(&job, "email"), ["1a", "2b"]);
@@ -96,15 +92,12 @@ fn dead_letter_blocks_its_source_but_no_other() {
     let [first, last] =
         [1, 2].map(|id| account(id, "c", id, &id.to_string()).split_once('\t').unwrap().1.to_owned());
     for (source, lines) in [("a", format!("{first}\n{{\"ts_ms\":1}}\n{last}")), ("b", "{}".to_owned())] {
-        fs::write(job.home.path("in.jsonl"), lines).unwrap();
-        job.home
-            .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", source, "--random-ids"])
-            .expect(0);
-        mirror.until("two stored messages", |_| job.rows("SELECT 'x' FROM inbox_failures").len() == 2);
+        job.publish_unchecked(source, &lines);
+        mirror.until("two stored messages", |_| job.count("inbox_failures") == 2);
     }
     mirror.until("the other source", |_| rows(&job, "email") == ["11", "7x"]);
     mirror.until_logged("the message lacks the primary key");
-    job.home.run(&["dlq", "discard", "--config", "c.toml", "--all"]).expect(0);
+    job.run("dlq discard --all").expect(0);
     mirror.until("the later event", |_| rows(&job, "email") == ["11", "22", "7x"]);
 }
 
@@ -137,8 +130,7 @@ fn table_that_would_differ_from_its_original_is_refused() {
         (TABLE, 0, "write (1)\n  email = 'a'\n  id = '1'\ntried 1 sample, 0 failed"),
     ] {
         let job = Job::new(None, schema, "mirror = 't'");
-        fs::write(job.home.path("in.jsonl"), account(1, "c", 1, "a")).unwrap();
-        let output = job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).all();
+        let output = job.try_samples(&account(1, "c", 1, "a")).expect(code).all();
         assert!(output.contains(expected), "{output}");
         assert!(code != 0 || rows(&job, "email").is_empty());
     }
@@ -176,8 +168,7 @@ fn events_that_could_delete_the_wrong_rows_are_refused() {
 
 fn try_lines(schema: &str, config: &str, lines: &[String], code: i32) -> String {
     let job = Job::new(None, schema, &format!("mirror = 't'\n{config}"));
-    fs::write(job.home.path("in.jsonl"), lines.join("\n")).unwrap();
-    job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out
+    job.try_samples(&lines.join("\n")).expect(code).out
 }
 
 #[test]
@@ -229,14 +220,12 @@ fn snapshot_after_earlier_events_is_a_loss_until_it_is_acknowledged() {
     assert_eq!(job.rows("SELECT value FROM inbox_mirror WHERE value LIKE '%\"gap\":\"%' UNION SELECT source FROM inbox_losses"), [""; 0]);
     job.publish([snapshot(4, "first")], &[]);
     mirror.until_logged("t may differ from its original");
-    assert!(
-        job.home.run(&["status", "--config", "c.toml"]).expect(1).out.contains("a snapshot removes no rows")
-    );
+    assert!(job.run("status").expect(1).out.contains("a snapshot removes no rows"));
     mirror.until("the reported gap", |_| {
         job.rows("SELECT value FROM inbox_mirror WHERE value LIKE '%\"gap\":\"%'").is_empty()
     });
-    job.home.run(&["status", "acknowledge", "--consumer", "c", "--config", "c.toml"]).expect(0);
-    job.home.run(&["status", "--config", "c.toml"]).expect(0);
+    job.run("status acknowledge --consumer c").expect(0);
+    job.run("status").expect(0);
 }
 
 #[test]
@@ -262,11 +251,11 @@ fn key_of_another_table_is_refused_if_the_message_names_no_table() {
 fn tombstone_of_another_table_deletes_no_row() {
     let job = Job::new(None, TABLE, "mirror = 't'");
     let from = |table, lsn, op, id: usize| from_table(table, &account(lsn, op, id, &format!("@{id}")));
-    let discard = ["dlq", "discard", "--config", "c.toml", "--all"];
+    let discard = "dlq discard --all";
     job.publish([from("a", 1, "c", 1), from("b", 2, "d", 1), tombstone(1), from("a", 3, "c", 2)], &[]);
     let mut mirror = job.start(&[]);
     mirror.until_logged("the event is from public.b");
-    job.home.run(&discard);
+    job.run(discard);
     mirror.stop();
 
     job.configure("mirror = 't'\nexclude_tables = ['public.b']");
@@ -278,7 +267,7 @@ fn tombstone_of_another_table_deletes_no_row() {
     job.publish([tombstone(2), from("b", 4, "t", 0), from("a", 5, "d", 1), tombstone(1)], &[]);
     mirror.until_logged("the message does not name its table");
     mirror.until("the dead letter", |_| !job.rows("SELECT 'x' FROM inbox_failures").is_empty());
-    job.home.run(&discard).expect(0);
+    job.run(discard).expect(0);
     mirror.until("the delete", |_| rows(&job, "email") == ["2@2"]);
 }
 

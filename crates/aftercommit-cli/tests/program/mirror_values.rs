@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
-use crate::run::assert_prints;
 use crate::service::query;
 
 /// A column's type, its entry in `types` if any, the field's JSON, and the same value in SQL.
@@ -125,10 +124,8 @@ fn values_are_exact(url: Option<String>, id: &str, own: &[Case], comparable: &st
     });
     assert_eq!(job.rows(&differences), [""; 0]);
 
-    fs::write(job.home.path("try.jsonl"), event("c", "null", r#"{"id":5,"c2":0.12345678901234567891}"#))
-        .unwrap();
-    let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "try.jsonl"]).expect(1);
-    assert_prints(&tried, &["the field c2 does not fit", "or exclude the field"]);
+    let tried = job.try_samples(&event("c", "null", r#"{"id":5,"c2":0.12345678901234567891}"#)).expect(1);
+    tried.assert_prints(&["the field c2 does not fit", "or exclude the field"]);
 }
 
 /// Debezium's events of a table in PostgreSQL.
@@ -197,9 +194,8 @@ fn limits_of_nested_domains_apply_on_postgres() {
         CREATE TABLE t (id int PRIMARY KEY, a prices, b code, c money)";
     let job = Job::new(Some(database.url()), schema, "mirror = 't'");
     for field in [r#""a":[0.125]"#, r#""b":"abcd""#, r#""c":0.125"#] {
-        fs::write(job.home.path("try.jsonl"), event("c", "null", &format!(r#"{{"id":1,{field}}}"#))).unwrap();
-        let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "try.jsonl"]).expect(1);
-        assert_prints(&tried, &["widen the column"]);
+        let tried = job.try_samples(&event("c", "null", &format!(r#"{{"id":1,{field}}}"#))).expect(1);
+        tried.assert_prints(&["widen the column"]);
     }
 }
 
@@ -215,13 +211,9 @@ fn negative_scales_and_arrays_of_domains_are_copied_on_postgres() {
         {"field": "codes", "type": "array", "items": {"type": "bytes"}},
     ]);
     let row = json!({"id": 1, "hundreds": BASE64_STANDARD.encode(unscaled), "codes": [BASE64_STANDARD.encode("é")]});
-    fs::write(
-        job.home.path("try.jsonl"),
-        json!({"schema": {"type": "struct", "fields": fields}, "payload": row}).to_string(),
-    )
-    .unwrap();
-    let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "try.jsonl"]).expect(0);
-    assert_prints(&tried, &["hundreds = '1200'", r#"codes = '{"é"}'"#]);
+    let sample = json!({"schema": {"type": "struct", "fields": fields}, "payload": row});
+    let tried = job.try_samples(&sample.to_string()).expect(0);
+    tried.assert_prints(&["hundreds = '1200'", r#"codes = '{"é"}'"#]);
 }
 
 #[test]
@@ -231,11 +223,9 @@ fn values_are_exact_on_sqlite() {
 }
 
 fn on_server(flavor: Flavor) {
-    crate::mysql::Database::new(flavor).run(|url| {
-        values_are_exact(Some(format!("{url}?timezone=-05:00")), "int AUTO_INCREMENT", MYSQL, "");
-    });
-    crate::mysql::Database::new(flavor)
-        .run(|url| original_from_postgres_fits(Some(url.to_owned()), "decimal(40,18)"));
+    let [own, other] = [flavor; 2].map(crate::mysql::Database::new);
+    values_are_exact(Some(format!("{}?timezone=-05:00", own.url())), "int AUTO_INCREMENT", MYSQL, "");
+    original_from_postgres_fits(Some(other.url()), "decimal(40,18)");
 }
 
 #[test]
@@ -250,28 +240,22 @@ fn values_are_exact_on_mariadb() {
 
 #[test]
 fn number_that_mysqls_json_parser_changes_is_refused() {
-    crate::mysql::Database::new(Flavor::MySql).run(|url| {
-        let job =
-            Job::new(Some(url.to_owned()), "CREATE TABLE t (id int PRIMARY KEY, doc json)", "mirror = 't'");
-        // Each is in MySQL's own notation. Which of them change depends on its version.
-        for number in [
-            "0.1",
-            "0.30000000000000004",
-            "0.9999999999999999",
-            "0.12345678901234567891",
-            "1000000000000000.2",
-            "18446744073709551615",
-            "1.5e300",
-            "3e-30",
-        ] {
-            let is_changed = job.rows(&format!("SELECT concat(CAST('{number}' AS json))")) != [number];
-            let row = json!({"id": 1, "doc": format!(r#"{{"\\": ["0.9999999999999999", true, {number}]}}"#)});
-            fs::write(job.home.path("try.jsonl"), event("c", "null", &row.to_string())).unwrap();
-            let tried = job
-                .home
-                .run(&["consume", "--config", "c.toml", "--try", "try.jsonl"])
-                .expect(is_changed.into());
-            assert_eq!(tried.out.contains("would change a number in `doc`"), is_changed, "{number}");
-        }
-    });
+    let database = crate::mysql::Database::new(Flavor::MySql);
+    let job = Job::new(Some(database.url()), "CREATE TABLE t (id int PRIMARY KEY, doc json)", "mirror = 't'");
+    // Each is in MySQL's own notation. Which of them change depends on its version.
+    for number in [
+        "0.1",
+        "0.30000000000000004",
+        "0.9999999999999999",
+        "0.12345678901234567891",
+        "1000000000000000.2",
+        "18446744073709551615",
+        "1.5e300",
+        "3e-30",
+    ] {
+        let is_changed = job.rows(&format!("SELECT concat(CAST('{number}' AS json))")) != [number];
+        let row = json!({"id": 1, "doc": format!(r#"{{"\\": ["0.9999999999999999", true, {number}]}}"#)});
+        let tried = job.try_samples(&event("c", "null", &row.to_string())).expect(is_changed.into());
+        assert_eq!(tried.out.contains("would change a number in `doc`"), is_changed, "{number}");
+    }
 }

@@ -13,7 +13,7 @@ use test_servers::services::mysql::Flavor;
 
 use crate::job::Job;
 use crate::pauses::{Deployment, PROBING, RENAMES};
-use crate::run::{Home, assert_prints};
+use crate::run::Home;
 use crate::service::{Service, query, sqlite};
 
 /// A database private to one test.
@@ -28,6 +28,10 @@ impl Database {
         let name = format!("cli_{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
         query(&shared, &format!("CREATE DATABASE {name} CHARACTER SET utf8mb4"));
         Self { url: format!("{}/{name}", shared.rsplit_once('/').unwrap().0), shared }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.url.clone()
     }
 
     pub(crate) fn run(&self, test: impl FnOnce(&str)) {
@@ -68,7 +72,7 @@ pub(crate) use on_both_servers;
 
 on_both_servers!(
     migrate_creates_the_tables_once: super::migrate,
-    inbox_commands_work: super::inbox,
+    inbox_commands_work: crate::inbox::scenario,
     outbox_commands_work: super::outbox,
     bulk_discards_are_traceable: |url| crate::audit::bulk_discards_are_traceable(Some(url.to_owned())),
     relay_feeds_a_consumer: super::relay,
@@ -88,23 +92,16 @@ on_both_servers!(
 fn migrate(url: &str) {
     let home = Home::new();
     let migrate = |url: &str, more: &[&str]| home.run(&[&["migrate", "--database", url], more].concat());
-    assert_prints(
-        &migrate(url, &[]).expect(0),
+    migrate(url, &[]).expect_prints(
+        0,
         &["created the inbox_ and outbox_ tables", &format!("in the database {}, version 4", name_of(url))],
     );
     assert!(migrate(&url.replacen("mysql:", "mariadb:", 1), &[]).expect(0).out.starts_with("nothing to do"));
     query(url, "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2");
-    assert_prints(&migrate(url, &[]).expect(3), &["--schema NAME"]);
+    migrate(url, &[]).expect_prints(3, &["--schema NAME"]);
     for option in [&["--busy-timeout", "1s"][..], &["--no-named-statements"]] {
-        assert_prints(&migrate(url, option).expect(2), &[option[0]]);
+        migrate(url, option).expect_prints(2, &[option[0]]);
     }
-}
-
-fn inbox(url: &str) {
-    let home = Home::new();
-    home.run(&["migrate", "--database", url]).expect(0);
-    query(url, &crate::inbox::ROWS.join("; "));
-    crate::inbox::scenario(&home, url);
 }
 
 /// With `--schema`, whose database `migrate` creates.
@@ -112,8 +109,8 @@ fn outbox(url: &str) {
     let (home, other) = (Home::new(), format!("{}/aftercommit", url.rsplit_once('/').unwrap().0));
     query(url, &format!("DROP DATABASE {}", name_of(url)));
     let options = ["--database", &other, "--schema", name_of(url)];
-    assert_prints(&home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3), &["migrate"]);
-    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
+    home.run_line("outbox list", &options).expect_prints(3, &["migrate"]);
+    home.run_line("migrate", &options).expect(0);
     query(url, &crate::outbox::EVENTS.replace("{bytes}", "binary"));
     crate::outbox::scenario(&home, &options);
 }
@@ -150,7 +147,7 @@ fn reconcile(url: &str) {
     };
     assert_eq!(reconcile("SELECT id FROM orders").expect(0).json().at("/first/keys"), 8);
     assert_eq!(reconcile("SELECT 10 UNION SELECT 11").expect(1).json().at("/first/aloneKeys/0/key"), "11");
-    assert_prints(&reconcile("SELECT purge_orders()").expect(3), &["must only read"]);
+    reconcile("SELECT purge_orders()").expect_prints(3, &["must only read"]);
     assert_eq!(query(url, "SELECT count(*) FROM orders"), ["8"]);
 }
 
@@ -191,11 +188,7 @@ fn broken_statements(url: &str) {
 
 fn stock(url: &str) {
     let home = Home::new();
-    crate::stock::stays_exact(
-        &format!("sqlqueue:{}?visibility=2", home.path("queue.db").display()),
-        url,
-        500,
-    );
+    crate::stock::stays_exact(&format!("{}?visibility=2", home.url("sqlqueue", "queue.db")), url, 500);
 }
 
 fn consumer_crash(url: &str) {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::job::Job;
-use crate::run::{Output, assert_prints};
+use crate::run::Output;
 use crate::service::Service;
 
 pub(crate) const ROUTE: &str =
@@ -13,29 +13,24 @@ const RECORDS: &str =
 
 pub(crate) fn migrated(database: Option<String>) -> Job {
     let job = Job::new(database, "CREATE TABLE t (n bigint)", &format!("failures = 'database'\n{ROUTE}"));
-    run(&job, "migrate", 0);
+    job.run("migrate").expect(0);
     job
-}
-
-/// Runs a command with the job's config file.
-pub(crate) fn run(job: &Job, line: &str, code: i32) -> Output {
-    job.home.run(&Vec::from_iter(line.split(' ').chain(["--config", "c.toml"]))).expect(code)
 }
 
 /// One field of each object in a list of a command's JSON.
 pub(crate) fn column(job: &Job, line: &str, list: &str, field: &str) -> Value {
-    let json = run(job, &format!("{line} --json"), 0).json();
+    let json = job.run(&format!("{line} --json")).expect(0).json();
     json.at(list).as_array().unwrap().iter().map(|it| it[field].clone()).collect()
 }
 
 #[test]
 fn option_overrides_the_file_and_the_file_overrides_the_environment() {
     let job = migrated(None);
-    std::fs::write(job.home.path("in.json"), r#"{"n": 1}"#).unwrap();
+    job.home.write("in.json", r#"{"n": 1}"#);
     let common =
         format!("consumer = 'c'\nsource = 's'\nbroker = 'sqlqueue:queue.db'\nfailures = 'database'\n{ROUTE}");
-    std::fs::write(job.home.path("with.toml"), format!("database = 'invalid:'\n{common}")).unwrap();
-    std::fs::write(job.home.path("without.toml"), common).unwrap();
+    job.home.write("with.toml", format!("database = 'invalid:'\n{common}"));
+    job.home.write("without.toml", common);
     for line in [
         "audit",
         "consume",
@@ -61,9 +56,7 @@ fn option_overrides_the_file_and_the_file_overrides_the_environment() {
         ] {
             let line = format!("{line} --config {options}");
             let mut command = job.home.command(&Vec::from_iter(line.split(' ')));
-            let output = command.env("AFTERCOMMIT_DATABASE_URL", "invalid:").output().unwrap();
-            let error = String::from_utf8_lossy(&output.stderr);
-            assert!(output.status.code() == Some(2) && error.contains(origin), "{line}: {error}");
+            Output::of(command.env("AFTERCOMMIT_DATABASE_URL", "invalid:")).expect_stderr(2, origin);
         }
     }
 }
@@ -75,15 +68,15 @@ fn file_supplies_the_consumer_and_both_spellings_of_an_id_work() {
     for (line, consumer) in [("show m", "c"), ("show --id m", "c"), ("list --consumer other", "other")] {
         assert_eq!(column(&job, &format!("inbox {line}"), "/messages", "consumer"), json!([consumer]));
     }
-    run(&job, "inbox show m --id other", 2);
-    assert_prints(&run(&job, "inbox show", 2), &["--id <ID>"]);
+    job.run("inbox show m --id other").expect(2);
+    job.run("inbox show").expect_prints(2, &["--id <ID>"]);
 }
 
 #[test]
 fn relay_and_init_take_their_urls_from_the_file() {
     let job = migrated(None);
     job.publish([json!({ "id": "a", "n": 1 }).to_string()], &[]);
-    assert_prints(&run(&job, "init --sample in.jsonl --table t", 0), &["sqlqueue:queue.db", &job.database]);
+    job.run("init --sample in.jsonl --table t").expect_prints(0, &["sqlqueue:queue.db", &job.database]);
     job.rows("INSERT INTO outbox_events (destination, routing_key) VALUES ('', 's')");
     let mut relay = Service::start(&job.home, &["relay", "--config", "c.toml"]);
     relay.until("it is published", |_| job.rows("SELECT status FROM outbox_events") == ["published"]);
@@ -93,7 +86,7 @@ fn relay_and_init_take_their_urls_from_the_file() {
 #[test]
 fn unknown_consumer_is_named_with_the_known_ones() {
     let job = migrated(None);
-    assert_prints(&run(&job, "dlq list", 0), &["unknown consumer c; this database has no consumers yet"]);
+    job.run("dlq list").expect_prints(0, &["unknown consumer c; this database has no consumers yet"]);
     job.rows(RECORDS);
     for (line, code) in [
         ("consumer list", 0),
@@ -113,14 +106,14 @@ fn unknown_consumer_is_named_with_the_known_ones() {
         ("inbox show --id m", 1),
         ("inbox stats", 0),
     ] {
-        let error = run(&job, &format!("{line} --consumer typo"), code).err;
+        let error = job.run(&format!("{line} --consumer typo")).expect(code).err;
         assert_eq!(
             error.matches("unknown consumer typo; known consumers: c, other").count(),
             1,
             "{line}: {error}"
         );
     }
-    assert!(!run(&job, "dlq replay --all --consumer other", 0).err.contains("unknown"));
+    assert!(!job.run("dlq replay --all --consumer other").expect(0).err.contains("unknown"));
 }
 
 #[test]
@@ -131,17 +124,13 @@ fn scheduled_events_are_shown_and_only_cancel_deletes_them() {
          INSERT INTO outbox_scheduled (event_id, destination, payload, not_before) VALUES ('later', 'orders', x'7b7d', '2100-01-01T00:00:00.000Z')",
     );
     let listed = |options: &str| {
-        json!(["/events", "/scheduledEvents"].map(|list| column(
-            &job,
-            &format!("outbox list{options}"),
-            list,
-            "eventId"
-        )))
+        let line = format!("outbox list{options}");
+        json!(["/events", "/scheduledEvents"].map(|list| column(&job, &line, list, "eventId")))
     };
     assert_eq!(listed(""), json!([["now"], ["later"]]));
     assert_eq!(listed(" --status pending"), json!([["now"], []]));
     assert_eq!(column(&job, "outbox stats", "/scheduledGroups", "events"), json!([1]));
-    assert_eq!(run(&job, "outbox show --id later --raw", 0).out, "{}");
+    assert_eq!(job.run("outbox show --id later --raw").expect(0).out, "{}");
     for (line, code, text) in [
         ("list", 0, "orders       scheduled"),
         ("list --limit 1", 0, "1 event; stopped at the limit"),
@@ -156,10 +145,10 @@ fn scheduled_events_are_shown_and_only_cancel_deletes_them() {
         ("cancel --id later", 0, "cancelled 1"),
         ("list", 0, "no unpublished events"),
     ] {
-        assert_prints(&run(&job, &format!("outbox {line}"), code), &[text]);
+        job.run(&format!("outbox {line}")).expect_prints(code, &[text]);
     }
     job.rows("DROP TABLE outbox_scheduled");
     for line in ["list", "stats", "show --id later"] {
-        assert_prints(&run(&job, &format!("outbox {line}"), 3), &["outbox_scheduled is missing"]);
+        job.run(&format!("outbox {line}")).expect_prints(3, &["outbox_scheduled is missing"]);
     }
 }

@@ -1,9 +1,6 @@
 //! The order in which `consume` applies messages, and how it reports those without an effect.
 
-use std::fs;
-
 use crate::job::Job;
-use crate::run::Output;
 use crate::service::{Service, get};
 
 const LOG: &str = "CREATE TABLE accounts (id int PRIMARY KEY); INSERT INTO accounts VALUES (1); CREATE TABLE log (at int, account int, n int)";
@@ -21,10 +18,7 @@ params = { account.integer = "/account", n.integer = "/n" }"#;
 fn publish_keyless(job: &Job, entries: impl Iterator<Item = (u32, u32)>) {
     job.publish([], &[]);
     let lines = entries.map(|(account, n)| format!(r#"{{"account":{account},"n":{n}}}"#));
-    fs::write(job.home.path("in.jsonl"), Vec::from_iter(lines).join("\n")).unwrap();
-    job.home
-        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
-        .expect(0);
+    job.publish_unchecked("s", &lines.collect::<Vec<_>>().join("\n"));
 }
 
 /// Publishes 20 entries each for the missing account 0 and the account 1, alternately, and waits for a retry.
@@ -45,7 +39,7 @@ fn finish_in_order(job: &Job, consumer: Service) {
     consumer.stop();
     job.rows("INSERT INTO accounts VALUES (0)");
     let mut consumer = job.start(&[]);
-    consumer.until("all entries", |_| job.rows("SELECT 'x' FROM log").len() == 40);
+    consumer.until("all entries", |_| job.count("log") == 40);
     consumer.stop();
     assert_eq!(job.rows("SELECT account || ':' || n FROM log WHERE at <> n"), [""; 0]);
 }
@@ -57,14 +51,14 @@ pub(crate) fn keyless_messages_wait_for_a_retry(database: Option<String>, failur
             .log()
             .contains("messages without a key one at a time per queue or partition; later messages wait")
     );
-    assert_eq!(job.rows("SELECT 'x' FROM log").len(), 0);
+    assert_eq!(job.count("log"), 0);
     finish_in_order(&job, consumer);
 }
 
 pub(crate) fn retry_blocks_only_its_key(database: Option<String>, keys: &str) {
     let (job, mut consumer) = with_a_failing_account(database, &format!("key = '/account'\n{keys}"));
     assert!(consumer.log().contains("order: by the field /account; later messages wait"));
-    consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);
+    consumer.until("the other account", |_| job.count("log") == 20);
     finish_in_order(&job, consumer);
 }
 
@@ -96,8 +90,8 @@ fn single_active_consumer_keeps_the_order_across_three_instances() {
     let mut instances = Vec::from_iter((0..3).map(|_| job.start(&broker)));
     job.publish((0..300).map(|n| format!(r#"{{"account":1,"n":{n}}}"#)), &broker);
     // The active one is killed.
-    instances.remove(0).until("some entries", |_| job.rows("SELECT 'x' FROM log").len() >= 50);
-    instances[0].until("all entries", |_| job.rows("SELECT 'x' FROM log").len() == 300);
+    instances.remove(0).until("some entries", |_| job.count("log") >= 50);
+    instances[0].until("all entries", |_| job.count("log") == 300);
     assert_eq!(job.rows("SELECT n || '' FROM log WHERE at <> n"), [""; 0]);
 }
 
@@ -111,27 +105,23 @@ fn with_dead_letters(keys: &str) -> Job {
     job
 }
 
-fn dlq(job: &Job, arguments: &[&str]) -> Output {
-    job.home.run(&[&["dlq"], arguments, &["--config", "c.toml"]].concat())
-}
-
 #[test]
 fn dlq_filters_by_configured_key_in_both_storages_and_after_import() {
     let expect_found = |job: &Job| {
-        let exported = dlq(job, &["export", "--key", "3"]).expect(0).out;
+        let exported = job.run("dlq export --key 3").expect(0).out;
         let found = exported.lines().map(|line| {
             let dead_letter: serde_json::Value = serde_json::from_str(line).unwrap();
             assert_eq!(dead_letter["envelope"]["native"].to_string().find("key"), None);
             format!("{} {} {}", dead_letter["messageId"], dead_letter["orderingKey"], dead_letter["key"])
         });
         assert_eq!(Vec::from_iter(found), [r#""1" "3" null"#, r#""3" "3" null"#]);
-        assert!(dlq(job, &["show", "--id", "1"]).expect(0).out.contains("ordering key     3\n"));
+        assert!(job.run("dlq show --id 1").expect(0).out.contains("ordering key     3\n"));
     };
     expect_found(&with_dead_letters("key = '/account'\nfailures = 'database'"));
     let job = with_dead_letters("key = '/account'");
     expect_found(&job);
     job.configure(&format!("id = '/n'\nkey = '/account'\nfailures = 'database'\n{APPEND}"));
-    dlq(&job, &["import"]).expect(0);
+    job.run("dlq import").expect(0);
     expect_found(&job);
 }
 
@@ -143,7 +133,7 @@ fn replay_does_not_overtake_a_kept_dead_letter_with_or_without_a_key() {
             "UPDATE inbox_failures SET first_failed_at = '2001-01-01T00:00:00.000Z', \
              last_failed_at = '2001-01-01T00:00:00.000Z' WHERE message_id = '0'",
         );
-        dlq(&job, &["replay", "--all"]).expect(1);
+        job.run("dlq replay --all").expect(1);
         assert_eq!(
             job.rows("SELECT message_id FROM inbox_failures WHERE state <> 'dead' ORDER BY id"),
             replayed
@@ -155,7 +145,7 @@ fn replay_does_not_overtake_a_kept_dead_letter_with_or_without_a_key() {
 fn retry_is_overtaken_without_blocking_keys() {
     let (job, mut consumer) = with_a_failing_account(None, "blocking_keys = false");
     assert!(consumer.log().contains("later messages overtake a retry"));
-    consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);
+    consumer.until("the other account", |_| job.count("log") == 20);
 }
 
 #[test]
@@ -223,14 +213,8 @@ params.id.text = "id"
     job.publish([r#"{"n":1}"#.to_owned()], &["--to", "b"]);
     job.start(&[]).until_logged("applied 2,");
     assert_eq!(job.rows("SELECT id FROM seen ORDER BY id"), ["b:1", "order.created:1"]);
-    for command in [&["publish", "in.jsonl"][..], &["dlq", "list"]] {
-        assert!(
-            job.home
-                .run(&[command, &["--config", "c.toml"]].concat())
-                .expect(2)
-                .err
-                .contains("several sources")
-        );
+    for command in ["publish in.jsonl", "dlq list"] {
+        job.run(command).expect_stderr(2, "several sources");
     }
 }
 

@@ -8,10 +8,10 @@ use crate::service::{Service, example, get, query, until};
 
 fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn()) {
     let (home, database) = (Home::new(), postgres::Node::start(Default::default()).unwrap());
-    std::fs::write(home.path("stock.toml"), example("stock.toml")).unwrap();
+    home.write("stock.toml", example("stock.toml"));
     let url = database.url();
     query(&url, &example("schema.sql"));
-    home.run(&["migrate", "--database", &url]).expect(0);
+    home.migrate(&url);
     stop_broker();
     database.stop(Shutdown::Fast).unwrap();
     let options = ["--broker", broker, "--database", &url, "--listen", "127.0.0.1:0", "--wait"];

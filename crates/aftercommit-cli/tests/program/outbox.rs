@@ -1,6 +1,6 @@
 //! The `outbox` commands.
 
-use crate::run::{Home, assert_prints};
+use crate::run::Home;
 use crate::service::sqlite;
 
 /// `evt-1` has failed and `evt-2` waits behind it. The other ids describe their status.
@@ -13,7 +13,7 @@ pub(crate) const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_
     ('gone', NULL, NULL, NULL, 'orders', NULL, 'published', 0, NULL, '2026-01-02T03:04:05.000Z', NULL, NULL)";
 
 pub(crate) fn scenario(home: &Home, options: &[&str]) {
-    let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], options, &words[1..]].concat());
+    let outbox = |line: &str| home.run_line(&format!("outbox {line}"), options);
     // Suggested commands must repeat `--schema`.
     let schema = options
         .iter()
@@ -21,33 +21,29 @@ pub(crate) fn scenario(home: &Home, options: &[&str]) {
         .map(|at| format!(" --schema {}", options[at + 1]))
         .unwrap_or_default();
 
-    let stats = outbox(&["stats"]).expect(0);
+    let stats = outbox("stats").expect(0);
     assert_eq!(stats.lines("orders ").len(), 3, "{}", stats.all());
-    assert_prints(&stats, &[format!("`aftercommit outbox list{schema} --status failed`")]);
-    let counted =
-        outbox(&["stats", "--status", "failed", "--destination", "orders", "--json"]).expect(0).json();
+    stats.assert_prints(&[format!("`aftercommit outbox list{schema} --status failed`")]);
+    let counted = outbox("stats --status failed --destination orders --json").expect(0).json();
     let group = counted.at("/groups/0");
     assert_eq!(
         (&group["events"], &group["mostAttempts"], &group["aggregatesBehind"]),
         (&1.into(), &20.into(), &1.into())
     );
 
-    let listed = outbox(&["list"]).expect(0);
+    let listed = outbox("list").expect(0);
     let rows: Vec<_> = listed.out.lines().collect();
     assert!(
         rows.len() == 5 && rows[0].starts_with("ID ") && rows[1].starts_with("evt-1 "),
         "{}",
         listed.all()
     );
-    assert_prints(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
-    assert_prints(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
-    assert_prints(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
-    assert_eq!(
-        outbox(&["list", "--status", "published", "--json"]).expect(0).json().at("/events/0/eventId"),
-        "gone"
-    );
-    assert_prints(
-        &outbox(&["show", "--id", "evt-1"]).expect(0),
+    listed.assert_prints(&["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
+    listed.assert_prints(&["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
+    outbox("list --limit 1").expect_prints(0, &["1 event; stopped at the limit"]);
+    assert_eq!(outbox("list --status published --json").expect(0).json().at("/events/0/eventId"), "gone");
+    outbox("show --id evt-1").expect_prints(
+        0,
         &[
             "status           failed",
             "last error       no queue",
@@ -55,31 +51,23 @@ pub(crate) fn scenario(home: &Home, options: &[&str]) {
             "body, 2 bytes, as text:\n{}",
         ],
     );
-    assert_eq!(outbox(&["show", "--id", "evt-1", "--raw"]).expect(0).out, "{}");
+    assert_eq!(outbox("show --id evt-1 --raw").expect(0).out, "{}");
 
-    assert_prints(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
-    assert_prints(
-        &outbox(&["retry", "--all", "--dry-run"]).expect(0),
-        &["would retry evt-1 (order.created)", "would retry 2"],
-    );
+    outbox("retry --pending").expect_prints(2, &["no events selected", "--all"]);
+    outbox("retry --all --dry-run").expect_prints(0, &["would retry evt-1 (order.created)", "would retry 2"]);
     for (id, reason) in [
         ("gone", "already published at 2026-01-02T03:04:05Z"),
         ("held", "a relay has claimed the event"),
         ("none", "event not found"),
     ] {
-        assert_prints(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", reason]);
-        assert_eq!(outbox(&["retry", "--id", id, "--json"]).expect(1).json().number("retried"), 0);
+        outbox(&format!("discard --id {id}")).expect_prints(1, &["discarded 0", reason]);
+        assert_eq!(outbox(&format!("retry --id {id} --json")).expect(1).json().number("retried"), 0);
     }
-    assert_prints(
-        &outbox(&["retry", "--id", "evt-2"]).expect(0),
-        &["retried 1", "the event is behind evt-1"],
-    );
-    assert_prints(
-        &outbox(&["retry", "--destination", "audit"]).expect(0),
-        &["retried 1", "a running relay will publish them now"],
-    );
-    assert_prints(
-        &outbox(&["discard", "--all"]).expect(0),
+    outbox("retry --id evt-2").expect_prints(0, &["retried 1", "the event is behind evt-1"]);
+    outbox("retry --destination audit")
+        .expect_prints(0, &["retried 1", "a running relay will publish them now"]);
+    outbox("discard --all").expect_prints(
+        0,
         &[
             "discarded evt-1 (order.created)",
             "discarded 1",
@@ -87,44 +75,32 @@ pub(crate) fn scenario(home: &Home, options: &[&str]) {
             "skipped 2 pending; to discard events that have not failed yet, pass --pending",
         ],
     );
-    let left = outbox(&["list", "--json"]).expect(0).json();
+    let left = outbox("list --json").expect(0).json();
     let left: Vec<_> = left.at("/events").as_array().unwrap().iter().map(|event| &event["status"]).collect();
     assert_eq!(left, ["pending", "processing", "pending"]);
-    let paid = outbox(&["discard", "--type", "order.paid", "--json"]).expect(0).json();
+    let paid = outbox("discard --type order.paid --json").expect(0).json();
     assert_eq!((paid.number("discarded"), paid.number("skippedPending")), (0, 1));
-    assert_prints(
-        &outbox(&["discard", "--type", "order.paid", "--pending"]).expect(0),
-        &["discarded evt-2", "discarded 1"],
-    );
+    outbox("discard --type order.paid --pending").expect_prints(0, &["discarded evt-2", "discarded 1"]);
 }
 
 #[test]
 fn commands_work_on_sqlite() {
     let home = Home::new();
     let options = ["--database", "sqlite:shop.db"];
-    assert_prints(
-        &home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3),
-        &["file shop.db does not exist"],
-    );
+    let run = |line: &str| home.run_line(line, &options);
+    run("outbox list").expect_prints(3, &["file shop.db does not exist"]);
     assert!(!home.path("shop.db").exists());
-    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
-    assert_prints(
-        &home.run(&[&["outbox", "list"], &options[..]].concat()).expect(0),
-        &["no unpublished events"],
-    );
+    run("migrate").expect(0);
+    run("outbox list").expect_prints(0, &["no unpublished events"]);
     sqlite(&home, "shop.db", &EVENTS.replace("{bytes}", "BLOB"));
     scenario(&home, &options);
-    let scheduled =
-        |words: &[&str]| home.run(&[&["outbox", "list", "--scheduled"], &options[..], words].concat());
-    assert_prints(&scheduled(&[]).expect(0), &["0 events"]);
+    run("outbox list --scheduled").expect_prints(0, &["0 events"]);
     let insert = "INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('later', 'orders', '2100-01-01T00:00:00.000Z')";
     sqlite(&home, "shop.db", insert);
-    assert_prints(
-        &scheduled(&["--destination", "orders"]).expect(0),
-        &["later", "due 2100-01-01", "1 event"],
-    );
-    assert_prints(&scheduled(&["--destination", "audit"]).expect(0), &["0 events"]);
-    assert_prints(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
+    run("outbox list --scheduled --destination orders")
+        .expect_prints(0, &["later", "due 2100-01-01", "1 event"]);
+    run("outbox list --scheduled --destination audit").expect_prints(0, &["0 events"]);
+    home.run(&["outbox", "list"]).expect_prints(2, &["missing URL; pass --database"]);
 }
 
 #[cfg(feature = "postgres")]
@@ -133,10 +109,10 @@ fn commands_work_on_postgres() {
     let (home, database) = (Home::new(), crate::database::Database::new());
     let url = database.url();
     let options = ["--database", &*url, "--schema", "shop"];
-    assert_prints(&home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3), &["--schema NAME"]);
-    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
+    home.run_line("outbox list", &options).expect_prints(3, &["--schema NAME"]);
+    home.run_line("migrate", &options).expect(0);
     let events = EVENTS.replace("{bytes}", "bytea").replace("INTO outbox", "INTO shop.outbox");
-    crate::database::sql(&url, &format!("{events} RETURNING event_id"));
+    crate::service::query(&url, &events);
     scenario(&home, &options);
 
     // The second database may be of another kind.

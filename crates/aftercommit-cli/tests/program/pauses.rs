@@ -1,13 +1,10 @@
 //! `consume` through broken deployments, and the commands that pause it and forget its sources.
 
-use std::fs;
+use crate::job::Job;
+use crate::run::Output;
+use crate::service::{Service, get};
 
-use crate::run::{Home, Output};
-use crate::service::{Service, get, query};
-
-const CONFIG: &str = r#"consumer = "billing"
-broker = "sqlqueue:queue.db"
-source = "orders"
+const CONFIG: &str = r#"source = "orders"
 id = "/id"
 retry = ["100ms", "100ms"]
 
@@ -17,40 +14,28 @@ params = { id.integer = "/id", qty = { integer = "/qty", optional = true } }
 "#;
 
 pub(crate) struct Deployment {
-    home: Home,
-    database: String,
+    job: Job,
     published: usize,
 }
 
 impl Deployment {
     pub(crate) fn new(database: Option<String>, settings: &str) -> Self {
-        let home = Home::new();
-        let database = database.unwrap_or_else(|| format!("sqlite:{}", home.path("shop.db").display()));
-        fs::write(home.path("c.toml"), format!("database = '{database}'\n{settings}\n{CONFIG}")).unwrap();
-        query(&database, "CREATE TABLE orders (id int, qty int NOT NULL)");
-        Self { home, database, published: 0 }
+        let schema = "CREATE TABLE orders (id int, qty int NOT NULL)";
+        Self { job: Job::new(database, schema, &format!("{settings}\n{CONFIG}")), published: 0 }
     }
 
     fn start(&self) -> Service {
-        let mut service =
-            Service::start(&self.home, &["consume", "--config", "c.toml", "--listen", "127.0.0.1:0"]);
-        service.until_logged("consuming from orders");
-        service
+        self.job.start(&["--listen", "127.0.0.1:0"])
     }
 
     fn run(&self, command: &str) -> Output {
-        self.home.run(&Vec::from_iter(command.split(' ').chain(["--database", &self.database])))
+        self.job.run_on_database(command)
     }
 
     fn publish(&mut self, count: usize, qty: &str) {
-        let lines = (self.published..).take(count).map(|id| format!("{{\"id\":{id},\"qty\":{qty}}}\n"));
-        fs::write(self.home.path("lines"), lines.collect::<String>()).unwrap();
-        self.home.run(&["publish", "lines", "--config", "c.toml"]).expect(0);
+        let lines = (self.published..).take(count).map(|id| format!("{{\"id\":{id},\"qty\":{qty}}}"));
+        self.job.publish(lines, &[]);
         self.published += count;
-    }
-
-    fn rows(&self) -> usize {
-        query(&self.database, "SELECT CAST(count(*) AS text) FROM orders")[0].parse().unwrap()
     }
 
     /// Each step has the SQL that breaks the schema, the component that `/readyz` must name, and the SQL that repairs it.
@@ -58,14 +43,16 @@ impl Deployment {
         let mut service = self.start();
         let address = service.address();
         for [breakage, component, repair] in steps {
-            query(&self.database, breakage);
+            self.job.rows(breakage);
             self.publish(20, "1");
             service.until(
                 breakage,
                 |_| matches!(get(&address, "/readyz"), (503, reasons) if reasons.contains(component)),
             );
-            query(&self.database, repair);
-            service.until(repair, |_| self.rows() == self.published && get(&address, "/readyz").0 == 200);
+            self.job.rows(repair);
+            service.until(repair, |_| {
+                self.job.count("orders") == self.published && get(&address, "/readyz").0 == 200
+            });
         }
         // A missing value still dead-letters its message.
         self.publish(10, "null");
@@ -131,9 +118,9 @@ fn pause_applies_to_every_instance_until_resume() {
     let mut deployment = Deployment::new(None, "");
     let mut first = deployment.start();
     first.until("a heartbeat", |_| deployment.run("consumer list").out.contains("running"));
-    assert!(deployment.run("consumer pause --consumer biling").expect(2).err.contains("check the name"));
-    let paused = deployment.run("consumer pause --consumer billing --reason upgrade\x1b --wait 2m").expect(0);
-    assert_eq!(paused.out, "paused billing; instances: 1 paused, 0 pausing, 0 unresponsive\n");
+    deployment.run("consumer pause --consumer typo").expect_stderr(2, "check the name");
+    let paused = deployment.run("consumer pause --consumer c --reason upgrade\x1b --wait 2m").expect(0);
+    assert_eq!(paused.out, "paused c; instances: 1 paused, 0 pausing, 0 unresponsive\n");
     first.stop();
     deployment.publish(5, "1");
     let mut second = deployment.start();
@@ -143,9 +130,9 @@ fn pause_applies_to_every_instance_until_resume() {
         instances().as_array().unwrap().iter().any(|it| it["lag"] == 5 && it["state"] == "paused")
     });
     assert!(deployment.run("consumer list").out.ends_with(": upgrade\\u{1b}\n"));
-    assert_eq!((deployment.rows(), get(&second.address(), "/readyz").0), (0, 200));
-    assert_eq!(deployment.run("consumer resume --config c.toml").expect(0).out, "resumed billing\n");
-    second.until("the backlog", |_| deployment.rows() == 5);
+    assert_eq!((deployment.job.count("orders"), get(&second.address(), "/readyz").0), (0, 200));
+    assert_eq!(deployment.run("consumer resume --config c.toml").expect(0).out, "resumed c\n");
+    second.until("the backlog", |_| deployment.job.count("orders") == 5);
     assert_eq!(
         deployment.run("consumer resume --config c.toml --json").expect(0).json().at("/wasPaused"),
         false
@@ -155,15 +142,12 @@ fn pause_applies_to_every_instance_until_resume() {
 
 #[test]
 fn source_in_use_is_not_forgotten() {
-    const FORGET: &str = "inbox forget --consumer billing --source orders";
+    const FORGET: &str = "inbox forget --consumer c --source orders";
     let deployment = Deployment::new(None, "retention = '7d'");
     let mut service = deployment.start();
     service.until("a report", |_| deployment.run("inbox stats").out.contains("active"));
-    assert!(deployment.run(FORGET).expect(3).err.contains("may still be consuming"));
+    deployment.run(FORGET).expect_stderr(3, "may still be consuming");
     drop(service);
-    assert_eq!(
-        deployment.run(&format!("{FORGET} --force")).expect(0).out,
-        "billing: forgot orders on sqlqueue\n"
-    );
-    assert!(deployment.run(FORGET).expect(2).err.contains("has no source orders"));
+    assert_eq!(deployment.run(&format!("{FORGET} --force")).expect(0).out, "c: forgot orders on sqlqueue\n");
+    deployment.run(FORGET).expect_stderr(2, "has no source orders");
 }

@@ -1,8 +1,6 @@
 //! The commands with PostgreSQL as the broker.
 
-use std::fs;
-
-use crate::run::{Home, assert_prints};
+use crate::run::Home;
 use crate::service::{Service, get, query};
 
 /// A schema on the shared server.
@@ -18,16 +16,16 @@ fn configure(home: &Home, database: &str, settings: &str) {
         "consumer = 'c'\nsource = 'orders'\ndatabase = '{database}'\nid = '/id'\nkey = '/key'\nretry = []\n{settings}\n\
          [on.'*']\nsql = 'INSERT INTO effects (id) VALUES (:id)'\nparams = {{ id.text = '/id' }}"
     );
-    fs::write(home.path("c.toml"), config).unwrap();
+    home.write("c.toml", config);
 }
 
 fn run(home: &Home, arguments: &str) -> crate::run::Output {
-    home.run(&Vec::from_iter(arguments.split(' ').chain(["--config", "c.toml"])))
+    home.run_line(arguments, &["--config", "c.toml"])
 }
 
 fn publish(home: &Home, ids: &[&str]) {
     let lines = ids.iter().map(|id| format!("{{\"id\":\"{id}\",\"key\":\"{}\"}}\n", &id[..1]));
-    fs::write(home.path("in.jsonl"), String::from_iter(lines)).unwrap();
+    home.write("in.jsonl", String::from_iter(lines));
     run(home, "publish in.jsonl").expect(0);
 }
 
@@ -39,13 +37,11 @@ fn one_url_serves_every_command_and_failures_default_to_the_database() {
     let (url, schema) = new_schema();
     query(&url, EFFECTS);
     configure(&home, &url, &format!("broker = '{url}'\nfailures = 'broker'"));
-    assert_prints(&run(&home, "consume --check").expect(2), &["c.toml:8: ", "set failures = \"database\""]);
+    run(&home, "consume --check").expect_prints(2, &["c.toml:8: ", "set failures = \"database\""]);
     configure(&home, &url, &format!("broker = '{url}'\nmigrate = false"));
-    assert_prints(&run(&home, "doctor").expect(1), &["the broker's tables do not exist"]);
-    assert_prints(
-        &run(&home, "migrate").expect(0),
-        &["created the aftercommit_queue tables", "created the inbox_ and outbox_ tables"],
-    );
+    run(&home, "doctor").expect_prints(1, &["the broker's tables do not exist"]);
+    run(&home, "migrate")
+        .expect_prints(0, &["created the aftercommit_queue tables", "created the inbox_ and outbox_ tables"]);
     let script = home.run(&["migrate", "--print", "pgqueue", "--schema", &schema]).expect(0);
     query(&url, &script.out);
 
@@ -54,7 +50,7 @@ fn one_url_serves_every_command_and_failures_default_to_the_database() {
     let left = "SELECT id FROM effects UNION ALL SELECT state FROM inbox_failures UNION ALL SELECT queue FROM aftercommit_queue_messages";
     consumer.until("an empty queue", |_| query(&url, left) == ["a1", "a2", "dead"]);
     run(&home, "doctor").expect(0);
-    assert_prints(&run(&home, "dlq list").expect(0), &["b1"]);
+    run(&home, "dlq list").expect_prints(0, &["b1"]);
     assert!(run(&home, "status").all().contains("dead letter"));
     assert!(consumer.stop().contains("duplicates 1"));
 }
@@ -75,14 +71,14 @@ fn consumer_moves_to_another_broker_behind_its_backlog_and_dead_letter() {
     let new = "broker = 'sqlqueue:queue.db'\nordered = true";
     configure(&home, &url, new);
     publish(&home, &["a3", "b3"]);
-    assert_prints(&run(&home, "consume").expect(2), &["c has read orders on pgqueue", "set previous_broker"]);
+    run(&home, "consume").expect_prints(2, &["c has read orders on pgqueue", "set previous_broker"]);
     query(&url, "CREATE TABLE copy (id integer PRIMARY KEY)");
     let mirror = format!(
         "consumer = 'c'\nsource = 'orders'\nmirror = 'copy'\nfailures = 'database'\nbroker = 'sqlqueue:queue.db'\n\
          database = '{url}'\nprevious_broker = '{url}'"
     );
-    fs::write(home.path("c.toml"), mirror).unwrap();
-    assert_prints(&run(&home, "consume").expect(2), &["the mirror of orders cannot move"]);
+    home.write("c.toml", mirror);
+    run(&home, "consume").expect_prints(2, &["the mirror of orders cannot move"]);
     configure(&home, &url, &format!("{new}\nprevious_broker = '{url}'"));
     // The earlier commands may have exited before their rows were deleted.
     query(&url, "DELETE FROM aftercommit_queue_publishers");
@@ -125,7 +121,7 @@ fn lab_and_demo_pass_and_leave_no_schema() {
     }
     home.run(&[&["lab", "pgqueue", "consumer-crash", "--counter", "confirm-first"], &urls[..2]].concat())
         .expect(1);
-    assert_prints(&home.run(&[&["demo"], &urls[..]].concat()).expect(0), &["the guarantee held"]);
+    home.run(&[&["demo"], &urls[..]].concat()).expect_prints(0, &["the guarantee held"]);
     assert_eq!(
         node.sql("SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'aftercommit%'").unwrap().trim(),
         "0"

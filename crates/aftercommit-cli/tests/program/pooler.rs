@@ -11,7 +11,7 @@ use sqlx::PgConnection;
 use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::run::Home;
-use crate::service::{Background, Service, until};
+use crate::service::{Background, Service, declare, until};
 
 fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap()
@@ -53,16 +53,16 @@ async fn produce(url: &str, batches: std::ops::Range<u32>) {
 fn consumers_relays_and_commands_share_two_pooled_connections() {
     let (home, node) = (Home::new(), Node::start(NodeOptions::default()).unwrap());
     let pooler = Pooler::start(&node, 2).unwrap();
-    let (plain, queue) = (pooler.url(), format!("sqlqueue:{}", home.path("queue.db").display()));
+    let (plain, queue) = (pooler.url(), home.url("sqlqueue", "queue.db"));
     let url = format!("{plain}?pgbouncer=true");
-    let run = |words: &[&str]| home.run(&[words, &["--database", &plain]].concat()).expect(0);
+    let run = |line: &str| home.run_line(line, &["--database", &plain]).expect(0);
     let count = |table: &str| {
         node.sql(&format!("SELECT count(*) FROM {table}")).unwrap().trim().parse::<u32>().unwrap()
     };
-    assert_eq!(run(&["migrate"]).err, "");
+    assert_eq!(run("migrate").err, "");
     node.sql("CREATE TABLE invoices (id text)").unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(async { connect(&queue).await.unwrap().declare(&subscription()).await.unwrap() });
+    declare(&queue, &subscription());
 
     // Without the setting. The second start finds the prepared statements of the first.
     for _ in 0..2 {
@@ -81,7 +81,7 @@ fn consumers_relays_and_commands_share_two_pooled_connections() {
     let mut consumers = vec![start(), start(), start(), start()];
     let config = "consumer = 'billing'\nsource = 'orders'\n\
         [on.'*']\nsql = 'INSERT INTO invoices (id) VALUES (:id)'\nparams.id.text = 'id'";
-    std::fs::write(home.path("billing.toml"), config).unwrap();
+    home.write("billing.toml", config);
     let mut program = Service::start(
         &home,
         &["consume", "--config", "billing.toml", "--broker", &queue, "--database", &url],
@@ -92,22 +92,12 @@ fn consumers_relays_and_commands_share_two_pooled_connections() {
     runtime.block_on(consumers.remove(0).until(async {})).unwrap();
     consumers.push(start());
     runtime.block_on(produce(&url, 10..20));
-    for words in
-        [&["migrate"][..], &["outbox", "stats"], &["outbox", "list"], &["inbox", "stats"], &["inbox", "list"]]
-    {
-        run(words);
+    for line in ["migrate", "outbox stats", "outbox list", "inbox stats", "inbox list"] {
+        run(line);
     }
     until("all messages", || count("inbox_messages") == 2000);
-    run(&[
-        "inbox",
-        "reconcile",
-        "--keys",
-        "SELECT event_id FROM outbox_events",
-        "--with",
-        &plain,
-        "--with-keys",
-        "SELECT id FROM invoices",
-    ]);
+    let keys = ["--keys", "SELECT event_id FROM outbox_events", "--with-keys", "SELECT id FROM invoices"];
+    home.run_line(&format!("inbox reconcile --database {plain} --with {plain}"), &keys).expect(0);
 
     program.stop();
     for mut relay in relays {

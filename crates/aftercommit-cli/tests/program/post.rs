@@ -4,14 +4,12 @@ mod application;
 mod examples;
 mod packages;
 
-use std::fs;
-
 use test_servers::services::mysql::Flavor;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use self::application::{Application, commit, fail_after_claim};
 use crate::job::Job;
-use crate::run::{Output, assert_prints};
+use crate::run::Output;
 use crate::service::{get, until};
 
 const SCHEMA: &str = "CREATE TABLE effects (id text)";
@@ -23,10 +21,6 @@ fn job(database: Option<String>, application: &Application, settings: &str) -> J
 
 fn publish(job: &Job, event_type: &str, ids: &[&str]) {
     job.publish(ids.iter().map(|id| format!(r#"{{"id":"{id}"}}"#)), &["--type", event_type]);
-}
-
-fn run(job: &Job, arguments: &str) -> Output {
-    job.home.run(&Vec::from_iter(arguments.split(' ').chain(["--config", "c.toml"])))
 }
 
 fn effects(job: &Job) -> Vec<String> {
@@ -74,15 +68,15 @@ fn responses_decide_and_commits_are_verified(database: Option<String>) {
         "{errors:?}"
     );
 
-    let kept = run(&job, "dlq replay --id alone --discard-handled");
-    assert_prints(&kept, &["its inbox record may lack the work"]);
+    let kept = job.run("dlq replay --id alone --discard-handled");
+    kept.assert_prints(&["its inbox record may lack the work"]);
     assert_eq!(dead_letters(&job).len(), 2);
 
     // As the guide describes.
     let url = job.database.clone();
     application.deploy(move |id| commit(&url, id));
     job.rows("DELETE FROM inbox_messages WHERE message_id = 'alone'");
-    run(&job, "dlq replay --all").expect(0);
+    job.run("dlq replay --all").expect(0);
     consumer.until("the replay", |_| effects(&job) == ["alone", "early", "good", "invalid"]);
     let log = consumer.stop();
     for text in ["guarantee: each message takes effect once", "reported success before it committed"] {
@@ -109,13 +103,13 @@ fn missing_record_pauses_until_an_operator_resumes(database: Option<String>) {
         instance.stop();
     }
     let mut restarted = job.start(&url);
-    assert_prints(&run(&job, "status"), &["committed no inbox record", "aftercommit consumer resume"]);
-    assert_prints(&run(&job, "inbox list --state unfinished").expect(0), &["unfinished"]);
+    job.run("status").assert_prints(&["committed no inbox record", "aftercommit consumer resume"]);
+    job.run("inbox list --state unfinished").expect_prints(0, &["unfinished"]);
     assert_eq!(application.requests(), ["a"]);
 
     let url = job.database.clone();
     application.deploy(move |id| commit(&url, id));
-    run(&job, "consumer resume").expect(0);
+    job.run("consumer resume").expect(0);
     restarted.until_logged("applied 1,");
     assert_eq!((application.requests().len(), effects(&job).len()), (2, 1));
 }
@@ -167,30 +161,30 @@ fn without_verification_a_success_suffices() {
 fn check_and_try_send_nothing_unless_asked() {
     let application = Application::new();
     let job = job(None, &application, "headers.Authorization = 'Bearer hunter2'");
-    fs::write(job.home.path("samples"), "{\"id\":\"a\"}\n{}\n").unwrap();
-    assert_prints(
-        &run(&job, "consume --check").expect(0),
-        &["connected to 0 of 1 endpoint", "warning: failed to connect"],
-    );
+    job.home.write("samples", "{\"id\":\"a\"}\n{}\n");
+    job.run("consume --check")
+        .expect_prints(0, &["connected to 0 of 1 endpoint", "warning: failed to connect"]);
     let url = job.database.clone();
     application.listen(move |id| commit(&url, id));
-    assert_prints(&run(&job, "consume --check").expect(0), &["connected to 1 of 1", "takes effect once"]);
-    let tried = run(&job, "consume --try samples --type order").expect(1);
-    assert_prints(
-        &tried,
-        &["webhook-id: c:a\n", "authorization: ***", "dead-lettered: no message id", "nothing was sent"],
-    );
+    job.run("consume --check").expect_prints(0, &["connected to 1 of 1", "takes effect once"]);
+    let tried = job.run("consume --try samples --type order").expect(1);
+    tried.assert_prints(&[
+        "webhook-id: c:a\n",
+        "authorization: ***",
+        "dead-lettered: no message id",
+        "nothing was sent",
+    ]);
 
-    fs::write(job.home.path("samples"), "{\"id\":\"a\"}\n").unwrap();
-    let send = || run(&job, "consume --try samples --type order --send");
-    assert_prints(&send().expect(3), &["aftercommit migrate"]);
+    job.home.write("samples", "{\"id\":\"a\"}\n");
+    let send = || job.run("consume --try samples --type order --send");
+    send().expect_prints(3, &["aftercommit migrate"]);
     assert_eq!(application.requests(), [""; 0]);
-    run(&job, "migrate").expect(0);
-    assert_prints(&send().expect(0), &["has committed the inbox record"]);
+    job.run("migrate").expect(0);
+    send().expect_prints(0, &["has committed the inbox record"]);
     assert!(effects(&job)[0].starts_with("try-"));
     let url = job.database.clone();
     application.deploy(move |id| fail_after_claim(&url, id));
-    assert_prints(&send().expect(1), &["committed although the request failed: status 500"]);
+    send().expect_prints(1, &["committed although the request failed: status 500"]);
 }
 
 #[test]
@@ -199,7 +193,7 @@ fn variable_without_braces_in_a_header_warns() {
         let route = "[on.a]\npost = 'http://localhost:3000/a'";
         let job = Job::new(None, "SELECT ''", &format!("headers.Authorization = 'Bearer {value}'\n{route}"));
         let mut command = job.home.command(&["consume", "--config", "c.toml", "--check"]);
-        String::from_utf8(command.env("TOKEN", "hunter2").output().unwrap().stderr).unwrap()
+        Output::of(command.env("TOKEN", "hunter2")).err
     };
     let log = check("$TOKEN");
     assert!(log.contains("c.toml:5: headers.Authorization: $NAME is used as it is written"), "{log}");
@@ -213,9 +207,9 @@ fn variable_without_braces_in_a_header_warns() {
 fn sample_shows_no_made_up_id_for_a_position() {
     let application = Application::new();
     let job = Job::new(None, SCHEMA, &format!("id = 'position'\n[on.order]\npost = '{}'", application.url()));
-    fs::write(job.home.path("samples"), "{}\n").unwrap();
-    let tried = run(&job, "consume --try samples --type order").expect(0);
-    assert_prints(&tried, &["webhook-id: c:ID-FROM-THE-BROKER\n"]);
+    job.home.write("samples", "{}\n");
+    let tried = job.run("consume --try samples --type order").expect(0);
+    tried.assert_prints(&["webhook-id: c:ID-FROM-THE-BROKER\n"]);
 }
 
 #[test]
@@ -223,15 +217,15 @@ fn role_that_cannot_pause_is_refused() {
     let database = crate::database::Database::new();
     let application = Application::new();
     let job = job(Some(database.url()), &application, "migrate = false");
-    run(&job, "migrate").expect(0);
+    job.run("migrate").expect(0);
     let role = database.name();
     job.rows(&format!(
         "CREATE ROLE {role} LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}; REVOKE INSERT ON inbox_pauses FROM {role}"
     ));
     let url = format!("postgres://{role}@{}", database.url().split_once('@').unwrap().1);
-    let refused = run(&job, &format!("consume --database {url}"));
+    let refused = job.run(&format!("consume --database {url}"));
     job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
-    assert_prints(&refused.expect(3), &["GRANT INSERT ON public.inbox_pauses"]);
+    refused.expect_prints(3, &["GRANT INSERT ON public.inbox_pauses"]);
 }
 
 /// The server writes an asynchronous commit only after ten seconds, unless a later commit flushes it.
@@ -246,7 +240,7 @@ fn asynchronous_commit_survives_a_database_crash_after_its_acknowledgement() {
     let asynchronous = url.clone();
     application.listen(move |id| commit(&asynchronous, id));
     let mut consumer = job.start(&[]);
-    let broker = format!("sqlqueue:{}", job.home.path("queue.db").display());
+    let broker = job.home.url("sqlqueue", "queue.db");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let broker = runtime.block_on(aftercommit::connect(&broker)).unwrap();
     let subscription = aftercommit::Subscription::new("c", "s").unwrap();

@@ -14,8 +14,7 @@ fn start_prometheus(home: &crate::run::Home, address: &str, targets: &[String]) 
     let config = fs::read_to_string(format!("{DOCKER}/prometheus/prometheus.yml")).unwrap();
     let config =
         config.replace("15s", "1s").replace("alerts.yml", &format!("{DOCKER}/prometheus/alerts.yml"));
-    fs::write(home.path("prometheus.yml"), config.replace(r#"["127.0.0.1:9464"]"#, &format!("{targets:?}")))
-        .unwrap();
+    home.write("prometheus.yml", config.replace(r#"["127.0.0.1:9464"]"#, &format!("{targets:?}")));
     let mut command = Command::new("prometheus");
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
     command.arg(format!("--web.listen-address={address}")).current_dir(home.path("")).stderr(Stdio::null());

@@ -1,6 +1,6 @@
 //! The `publish` command on a queue file.
 
-use std::fs::{self, File};
+use std::fs::File;
 
 use aftercommit::{Message, Subscription, connect};
 
@@ -10,7 +10,7 @@ use crate::service::{example, example_home};
 /// Receives everything that is queued.
 fn queued(home: &Home) -> Vec<Message> {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let broker = connect(&format!("sqlqueue:{}", home.path("queue.db").display())).await.unwrap();
+        let broker = connect(&home.url("sqlqueue", "queue.db")).await.unwrap();
         let orders = Subscription::new("inventory", "orders").unwrap().with_prefetch(1000).unwrap();
         let count = broker.lag(&orders).await.unwrap().unwrap();
         let (mut source, mut deliveries) = (broker.source(&orders).await.unwrap(), Vec::new());
@@ -24,11 +24,11 @@ fn queued(home: &Home) -> Vec<Message> {
 #[test]
 fn lines_arrive_unchanged_and_in_order() {
     let (home, _) = example_home();
-    fs::write(home.path("stock.toml"), example("stock.toml").replace("id = \"/orderId\"", "")).unwrap();
+    home.write("stock.toml", example("stock.toml").replace("id = \"/orderId\"", ""));
     let lines: Vec<_> = (0..500)
         .map(|number| format!(r#"{{"n": {number}, "kind": "order.created", "price": 1.10}}"#))
         .collect();
-    fs::write(home.path("in.jsonl"), lines.join("\n")).unwrap();
+    home.write("in.jsonl", lines.join("\n"));
     let options =
         ["--config", "stock.toml", "--id", "/n", "--type", "/kind", "--key", "/price", "--header", "a=b=c"];
     home.run(&[&["publish", "in.jsonl"], &options[..]].concat()).expect(0);
@@ -50,8 +50,7 @@ fn lines_arrive_unchanged_and_in_order() {
 #[test]
 fn invalid_line_rejects_a_whole_file_but_stops_a_pipe_at_that_line() {
     let (home, _) = example_home();
-    fs::write(home.path("in.jsonl"), "{\"orderId\":1}\n\n{\"orderId\":2}\n{\"orderId\":\n{\"orderId\":3}\n")
-        .unwrap();
+    home.write("in.jsonl", "{\"orderId\":1}\n\n{\"orderId\":2}\n{\"orderId\":\n{\"orderId\":3}\n");
     let publish = ["publish", "--config", "stock.toml", "--type", "order.created"];
     let output = home.run(&[&publish[..], &["in.jsonl"]].concat()).expect(2);
     assert!(
@@ -87,7 +86,6 @@ fn undeliverable_messages_are_refused() {
         ),
         (vec!["publish", "--config", "stock.toml", "--random-ids"], 2, "its consumer would ignore"),
     ] {
-        let output = home.run(&arguments).expect(code);
-        assert!(output.err.contains(expected), "{}", output.all());
+        home.run(&arguments).expect_stderr(code, expected);
     }
 }

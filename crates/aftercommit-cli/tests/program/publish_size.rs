@@ -1,7 +1,5 @@
 //! `publish` with a line above the broker's size limit.
 
-use std::fs;
-
 use crate::service::{example_home, query};
 
 #[test]
@@ -13,10 +11,9 @@ fn file_with_an_oversized_line_publishes_nothing() {
         let (home, _) = example_home();
         let lines = [("a", ""), ("a", longest.as_str()), (&format!("a{keyed}"), ""), ("a", "")];
         let lines = lines.map(|(key, rest)| format!(r#"{{"orderId":1,"key":"{key}","rest":"{rest}"}}"#));
-        fs::write(home.path("in.jsonl"), lines.join("\n")).unwrap();
-        let config = fs::read_to_string(home.path("stock.toml")).unwrap();
-        fs::write(home.path("stock.toml"), config.replace("queue.db", "queue.db?max_message_size=1024"))
-            .unwrap();
+        home.write("in.jsonl", lines.join("\n"));
+        let config = home.read("stock.toml");
+        home.write("stock.toml", config.replace("queue.db", "queue.db?max_message_size=1024"));
         let publish =
             ["publish", "in.jsonl", "--config", "stock.toml", "--type", "order.created", "--key", "/key"];
         let error = home.run(&publish).expect(2).err;
@@ -25,7 +22,7 @@ fn file_with_an_oversized_line_publishes_nothing() {
         {
             assert!(error.contains(expected), "{error}");
         }
-        let queue = format!("sqlite:{}", home.path("queue.db").display());
+        let queue = home.url("sqlite", "queue.db");
         assert_eq!(query(&queue, "SELECT '' || count(*) FROM aftercommit_queue_messages"), ["0"]);
     }
 }

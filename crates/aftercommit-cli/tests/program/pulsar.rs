@@ -5,6 +5,7 @@ mod node;
 
 use aftercommit_conformance::proxy::Proxy;
 
+use crate::dead_letters::{Fixture, scenario};
 use crate::frozen::proxy_to;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
@@ -48,7 +49,7 @@ impl Broker for Pulsar {
 
 #[test]
 fn replay_reaches_only_the_original_consumer() {
-    crate::dead_letters::scenario(&Home::new(), &node::url());
+    scenario(&Fixture::new(&node::url()));
 }
 
 #[cfg(feature = "pulsar-oauth")]

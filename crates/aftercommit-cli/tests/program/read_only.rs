@@ -5,7 +5,7 @@ use crate::service::{example_home, files};
 #[test]
 fn no_file_is_changed_or_created() {
     let (home, _) = example_home();
-    home.run(&["migrate", "--database", "sqlite:migrated.db"]).expect(0);
+    home.migrate("sqlite:migrated.db");
     let before = files(&home);
     for (file, code) in [("stock.db", 3), ("migrated.db", 0)] {
         let url = format!("sqlite:{file}");

@@ -1,6 +1,6 @@
 //! The `inbox reconcile` command.
 
-use crate::run::{Home, Output, assert_prints};
+use crate::run::{Home, Output};
 use crate::service::sqlite;
 
 const SHOP: &str = "CREATE TABLE orders (id TEXT); INSERT INTO orders VALUES ('a'), ('b'), ('c'), ('B'), ('é'); \
@@ -17,7 +17,7 @@ fn reconcile(home: &Home, keys: &str, with_keys: &str, more: &[&str]) -> Output 
 #[test]
 fn differences_are_found_and_explained() {
     let home = Home::new();
-    home.run(&["migrate", "--database", "sqlite:shop.db"]).expect(0);
+    home.migrate("sqlite:shop.db");
     sqlite(&home, "shop.db", SHOP);
     sqlite(&home, "stock.db", STOCK);
     let (orders, handled) = (
@@ -25,16 +25,13 @@ fn differences_are_found_and_explained() {
         "SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections;",
     );
     let found = reconcile(&home, orders, handled, &[]).expect(1);
-    assert_prints(
-        &found,
-        &[
-            "only in the first: 1\n  c  event evt-c failed: no queue",
-            "only in the second: 1\n  z",
-            "more than once in the second: 1\n  b  2 times",
-            "the databases differ: 5 keys in the first, 5 in the second",
-            "unpublished events in the first database's outbox: 1 (1 failed)",
-        ],
-    );
+    found.assert_prints(&[
+        "only in the first: 1\n  c  event evt-c failed: no queue",
+        "only in the second: 1\n  z",
+        "more than once in the second: 1\n  b  2 times",
+        "the databases differ: 5 keys in the first, 5 in the second",
+        "unpublished events in the first database's outbox: 1 (1 failed)",
+    ]);
     let found = reconcile(&home, orders, handled, &["--json"]).expect(1).json();
     assert_eq!(found.at("/first/aloneKeys/0/eventStatus"), "failed");
 
@@ -47,15 +44,11 @@ fn differences_are_found_and_explained() {
         reservations UNION SELECT order_id FROM rejections) WHERE id <> 'z'",
         &[],
     );
-    assert_prints(&agreed.expect(0), &["the databases agree: 4 keys"]);
-    assert_prints(
-        &reconcile(&home, "SELECT id, 1 FROM orders", handled, &[]).expect(2),
-        &["--keys: the query has 2 columns"],
-    );
-    assert_prints(
-        &reconcile(&home, "SELECT NULL", "SELECT 1 WHERE false", &[]).expect(1),
-        &["rows without a key in the first: 1"],
-    );
+    agreed.expect_prints(0, &["the databases agree: 4 keys"]);
+    reconcile(&home, "SELECT id, 1 FROM orders", handled, &[])
+        .expect_prints(2, &["--keys: the query has 2 columns"]);
+    reconcile(&home, "SELECT NULL", "SELECT 1 WHERE false", &[])
+        .expect_prints(1, &["rows without a key in the first: 1"]);
     // A query cannot write.
     for query in ["DELETE FROM orders RETURNING id", "SELECT 1) SELECT 1; DELETE FROM orders; --"] {
         reconcile(&home, query, handled, &[]).expect(3);

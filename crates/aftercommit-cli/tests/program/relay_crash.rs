@@ -38,9 +38,15 @@ fn dual_write_loses_an_event() {
 
 #[test]
 fn counter_experiment_of_another_experiment_is_refused() {
-    for (experiment, counter) in [("relay-crash", "no-inbox"), ("consumer-crash", "dual-write")] {
-        let refused = Home::new().run(&["lab", "sqlqueue", experiment, "--counter", counter]).expect(2);
-        assert!(refused.err.contains(&format!("not of {experiment}")), "{}", refused.all());
+    for (experiment, counter) in [
+        ("relay-crash", "no-inbox"),
+        ("lease-takeover", "no-inbox"),
+        ("consumer-crash", "dual-write"),
+        ("consumer-crash", "no-fencing"),
+    ] {
+        Home::new()
+            .run(&["lab", "sqlqueue", experiment, "--counter", counter])
+            .expect_stderr(2, &format!("not of {experiment}"));
     }
 }
 

@@ -3,6 +3,7 @@
 use aftercommit_conformance::proxy::Proxy;
 use test_servers::services::rocketmq::{operator, url};
 
+use crate::dead_letters::{Fixture, scenario};
 use crate::frozen::proxy_to;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
@@ -60,13 +61,14 @@ impl Broker for RocketMq {
 
 #[test]
 fn replay_reaches_only_the_original_consumer() {
-    crate::dead_letters::scenario(&Home::new(), &RocketMq::url());
+    scenario(&Fixture::new(&RocketMq::url()));
 }
 
 #[test]
 fn missing_name_server_error_names_the_url_setting() {
-    let output = Home::new().run(&["demo", "--broker", "rocketmq://127.0.0.1:1"]).expect(2);
-    assert!(output.err.contains("add nameserver=HOST:9876"), "{}", output.all());
+    Home::new()
+        .run(&["demo", "--broker", "rocketmq://127.0.0.1:1"])
+        .expect_stderr(2, "add nameserver=HOST:9876");
 }
 
 #[test]

@@ -1,11 +1,22 @@
-//! Signals a run and its current child process.
+//! Follows a run's steps, and signals it and its current child process.
 
+use std::io::BufRead;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::run::Home;
+
+/// Appends lines of stderr to `read` until one starts with `step`.
+pub(crate) fn read_until(stderr: &mut impl BufRead, read: &mut String, step: &str) {
+    while !read.lines().any(|line| line.starts_with(step)) {
+        assert!(
+            stderr.read_line(read).unwrap() > 0,
+            "exited early; if a server is missing: `cargo xtask services up`\n{read}"
+        );
+    }
+}
 
 /// Signals the run's current child. The run is suspended meanwhile, so that it cannot replace the child.
 pub(crate) fn signal_role(home: &Home, run: &Child, signal: Signal) -> Pid {
@@ -38,7 +49,7 @@ pub(crate) struct Suspended(Pid);
 
 impl Suspended {
     pub(crate) fn new(run: &Child) -> Self {
-        let run = Pid::from_raw(run.id().try_into().unwrap()).unwrap();
+        let run = Pid::from_child(run);
         kill_process(run, Signal::STOP).unwrap();
         Self(run)
     }

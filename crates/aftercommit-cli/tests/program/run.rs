@@ -27,6 +27,19 @@ impl Home {
         self.0.path().join(name)
     }
 
+    /// The URL of a file in this home, for the scheme `sqlite` or `sqlqueue`.
+    pub(crate) fn url(&self, scheme: &str, name: &str) -> String {
+        format!("{scheme}:{}", self.path(name).display())
+    }
+
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(name), content).unwrap();
+    }
+
     /// The program, not started yet.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.command_of(env!("CARGO_BIN_EXE_aftercommit"));
@@ -47,9 +60,9 @@ impl Home {
             "XDG_DATA_HOME",
             "RUST_LOG",
         ];
-        unset.iter().for_each(|name| {
+        for name in unset {
             command.env_remove(name);
-        });
+        }
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"OTEL_"))
         {
             command.env_remove(name);
@@ -60,11 +73,17 @@ impl Home {
     }
 
     pub(crate) fn run(&self, arguments: &[&str]) -> Output {
-        let output = self.command(arguments).output().unwrap();
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        let (out, err) = (text(output.stdout), text(output.stderr));
-        let code = output.status.code();
-        Output { code: code.unwrap_or_else(|| panic!("{}\n{out}\n{err}", output.status)), out, err }
+        Output::of(&mut self.command(arguments))
+    }
+
+    /// Splits `line` at its spaces. The options follow it unchanged.
+    pub(crate) fn run_line(&self, line: &str, options: &[&str]) -> Output {
+        let arguments: Vec<_> = line.split(' ').chain(options.iter().copied()).collect();
+        self.run(&arguments)
+    }
+
+    pub(crate) fn migrate(&self, database: &str) {
+        self.run(&["migrate", "--database", database]).expect(0);
     }
 
     /// Checks that no temporary file or process is left.
@@ -89,6 +108,14 @@ impl Home {
 }
 
 impl Output {
+    pub(crate) fn of(command: &mut Command) -> Self {
+        let output = command.output().unwrap();
+        let out = String::from_utf8(output.stdout).unwrap();
+        let err = String::from_utf8(output.stderr).unwrap();
+        let code = output.status.code().unwrap_or_else(|| panic!("{}\n{out}\n{err}", output.status));
+        Self { code, out, err }
+    }
+
     /// The exit code and all output, for assertion messages.
     pub(crate) fn all(&self) -> String {
         format!("exit code {}\n{}\n{}", self.code, self.out, self.err)
@@ -99,19 +126,30 @@ impl Output {
         self
     }
 
+    /// Checks the exit code, and that stderr contains the text.
+    pub(crate) fn expect_stderr(self, code: i32, text: &str) -> Self {
+        assert!(self.err.contains(text), "no {text:?} on stderr in\n{}", self.all());
+        self.expect(code)
+    }
+
+    /// Checks the exit code, and that the output contains each text.
+    pub(crate) fn expect_prints(self, code: i32, texts: &[impl AsRef<str>]) {
+        self.expect(code).assert_prints(texts);
+    }
+
+    /// Checks that the output contains each text.
+    pub(crate) fn assert_prints(&self, texts: &[impl AsRef<str>]) {
+        for text in texts.iter().map(AsRef::as_ref) {
+            assert!(self.all().contains(text), "no {text:?} in\n{}", self.all());
+        }
+    }
+
     pub(crate) fn lines(&self, start: &str) -> Vec<&str> {
         self.out.lines().filter(|line| line.starts_with(start)).collect()
     }
 
     pub(crate) fn json(&self) -> Json {
         Json(serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {}", self.all())))
-    }
-}
-
-/// Checks that the output contains each text.
-pub(crate) fn assert_prints(output: &Output, all: &[impl AsRef<str>]) {
-    for text in all.iter().map(AsRef::as_ref) {
-        assert!(output.all().contains(text), "no {text:?} in\n{}", output.all());
     }
 }
 

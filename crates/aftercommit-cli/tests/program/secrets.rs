@@ -25,7 +25,7 @@ pub(crate) fn assert_no_secret(command: &mut Command, filter: &str) -> String {
 }
 
 fn publish(home: &Home, broker: &str) -> Command {
-    fs::write(home.path("in.jsonl"), "{}").unwrap();
+    home.write("in.jsonl", "{}");
     home.command(&["publish", "in.jsonl", "--random-ids", "--to", "orders", "--broker", broker])
 }
 
@@ -59,7 +59,7 @@ fn refused_amqp_login_prints_no_password() {
 fn malformed_password_file_is_not_quoted() {
     let (home, address) = (Home::new(), closing_server());
     // The line lacks a field, so sqlx cannot find the password in it.
-    fs::write(home.path(".pgpass"), format!("*:*:*:{SECRET}\n")).unwrap();
+    home.write(".pgpass", format!("*:*:*:{SECRET}\n"));
     fs::set_permissions(home.path(".pgpass"), fs::Permissions::from_mode(0o600)).unwrap();
     let url = format!("postgres://user@{address}/shop");
     for filter in ["warn", "sqlx_postgres::options::pgpass=trace"] {

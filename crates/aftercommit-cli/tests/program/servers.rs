@@ -2,7 +2,8 @@
 
 use test_servers::services::rabbitmq::operator;
 
-use crate::database::{Database, HELP};
+use crate::database::Database;
+use crate::service::HELP;
 
 pub(crate) struct Servers {
     database: Database,

@@ -5,12 +5,15 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use aftercommit::Subscription;
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection as _, MySqlConnection, PgConnection, Row as _, SqliteConnection};
 use test_servers::until::holds_within;
 
 use crate::run::Home;
+
+pub(crate) const HELP: &str = "start the server with `cargo xtask services up`";
 
 /// A process that is killed with SIGKILL on drop.
 pub(crate) struct Background(pub(crate) Child);
@@ -109,15 +112,27 @@ pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
         } else {
             // PgBouncer refuses this startup parameter.
             let options = url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None);
-            let rows = sql.fetch_all(&mut PgConnection::connect_with(&options).await.unwrap()).await.unwrap();
+            let mut conn = PgConnection::connect_with(&options).await.expect(HELP);
+            let rows = sql.fetch_all(&mut conn).await.unwrap();
             rows.iter().map(|row| row.get(0)).collect()
         }
     })
 }
 
+/// The number of rows of a `FROM` clause.
+pub(crate) fn count(url: &str, from: &str) -> usize {
+    query(url, &format!("SELECT '' FROM {from}")).len()
+}
+
+/// Creates a subscription's queue or topic.
+pub(crate) fn declare(broker: &str, subscription: &Subscription) {
+    let declare = async { aftercommit::connect(broker).await.unwrap().declare(subscription).await.unwrap() };
+    tokio::runtime::Runtime::new().unwrap().block_on(declare);
+}
+
 /// Runs SQL in an SQLite file of this home.
 pub(crate) fn sqlite(home: &Home, file: &str, sql: &str) {
-    query(&format!("sqlite:{}", home.path(file).display()), sql);
+    query(&home.url("sqlite", file), sql);
 }
 
 /// Rewrites the types, quotes and times of the SQL that the tests of all databases share.
@@ -141,9 +156,9 @@ pub(crate) fn example(name: &str) -> String {
 pub(crate) fn example_home() -> (Home, String) {
     let home = Home::new();
     for name in ["stock.toml", "orders.jsonl"] {
-        fs::write(home.path(name), example(name)).unwrap();
+        home.write(name, example(name));
     }
-    let url = format!("sqlite:{}", home.path("stock.db").display());
+    let url = home.url("sqlite", "stock.db");
     query(&url, &example("schema.sql"));
     (home, url)
 }

@@ -1,8 +1,6 @@
 //! The lab on sqlqueue, which needs no server.
 
-use std::collections::BTreeSet;
-use std::fs;
-
+use crate::crash::ten_identical_logs;
 use crate::run::Home;
 
 #[test]
@@ -12,10 +10,7 @@ fn ten_runs_of_consumer_crash_pass_with_identical_logs() {
         let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "runs"]).expect(0);
         assert_eq!(output.lines("[assert]").iter().filter(|line| line.ends_with(" PASS")).count(), 11);
     }
-    let runs = fs::read_dir(home.path("runs/sqlqueue-sqlite-consumer-crash")).unwrap();
-    let logs: Vec<_> = runs.map(|run| fs::read(run.unwrap().path().join("log.txt")).unwrap()).collect();
-    assert_eq!(logs.len(), 10);
-    assert_eq!(logs.iter().collect::<BTreeSet<_>>().len(), 1, "the logs differ");
+    ten_identical_logs(&home);
     home.assert_clean();
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn first_start_may_write_to_the_outbox(database: Option<String>) {
         "CREATE TABLE t (n int)",
         &format!("id = '/n'\n[on.'*']\nsql = \"{sql}\"\nparams.n.text = '/n'"),
     );
-    let check = || job.home.run(&["consume", "--config", "c.toml", "--check"]).expect(0).out;
+    let check = || job.run("consume --check").expect(0).out;
     assert!(check().contains("skipped 1 for the outbox"));
     job.publish([r#"{"n":7}"#.to_owned()], &[]);
     job.start(&[]).until_logged("applied 1,");

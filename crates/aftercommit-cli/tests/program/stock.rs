@@ -1,7 +1,5 @@
 //! The README's config file on any broker and database: orders with duplicates, through kills.
 
-use std::fs;
-
 use crate::run::Home;
 use crate::service::{Service, example, query};
 
@@ -10,7 +8,7 @@ const KILLS: u32 = 4;
 /// Only the URLs differ between the callers. Every fifth order is published twice.
 pub(crate) fn stays_exact(broker: &str, database: &str, orders: u32) {
     let home = Home::new();
-    fs::write(home.path("stock.toml"), example("stock.toml")).unwrap();
+    home.write("stock.toml", example("stock.toml"));
     query(database, &example("schema.sql"));
     let order = |number: u32| (["apple", "pear"][number as usize % 2], i64::from(number % 7 + 1));
     let line = |number| {
@@ -21,7 +19,7 @@ pub(crate) fn stays_exact(broker: &str, database: &str, orders: u32) {
         )
     };
     let lines = (0..orders).map(|number| line(number).repeat(if number % 5 == 0 { 2 } else { 1 }));
-    fs::write(home.path("orders.jsonl"), lines.collect::<String>()).unwrap();
+    home.write("orders.jsonl", lines.collect::<String>());
     let urls = ["--config", "stock.toml", "--broker", broker, "--database", database];
     let published =
         home.run(&[&["publish", "orders.jsonl", "--type", "order.created", "--json"], &urls[..4]].concat());

@@ -1,12 +1,11 @@
 //! The flags for the store's options.
 
-use std::process::Stdio;
-
-use aftercommit::{Subscription, connect};
+use aftercommit::Subscription;
 use test_servers::services::postgres::{Node, NodeOptions};
 
+use crate::job::Job;
 use crate::run::Home;
-use crate::service::{Background, until};
+use crate::service::{Service, declare, until};
 
 #[test]
 fn table_prefix_selects_the_tables_in_every_command() {
@@ -41,19 +40,15 @@ fn inapplicable_option_or_invalid_value_is_a_usage_error() {
 #[test]
 fn relay_accepts_fsync_off_only_with_its_flag() {
     let (home, node) = (Home::new(), Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap());
-    let (url, queue) = (node.url(), format!("sqlqueue:{}", home.path("queue.db").display()));
-    let subscription = Subscription::new("billing", "orders").unwrap();
-    tokio::runtime::Runtime::new()
-        .unwrap()
-        .block_on(async { connect(&queue).await.unwrap().declare(&subscription).await.unwrap() });
-    assert!(home.run(&["migrate", "--database", &url]).expect(0).err.contains("fsync"));
+    let (url, queue) = (node.url(), home.url("sqlqueue", "queue.db"));
+    declare(&queue, &Subscription::new("billing", "orders").unwrap());
+    home.run(&["migrate", "--database", &url]).expect_stderr(0, "fsync");
     node.sql("INSERT INTO outbox_events (destination, routing_key, payload) VALUES ('', 'orders', '{}')")
         .unwrap();
 
     let relay = ["relay", "--database", &url, "--broker", &queue];
-    assert!(home.run(&relay).expect(3).err.contains("--allow-unsafe-setting=fsync"));
-    let _relay =
-        Background(home.command(&relay).arg("--allow-unsafe-commit").stderr(Stdio::null()).spawn().unwrap());
+    home.run(&relay).expect_stderr(3, "--allow-unsafe-setting=fsync");
+    let _relay = Service::spawn(&home, home.command(&relay).arg("--allow-unsafe-commit"));
     until("the event to be published", || {
         node.sql("SELECT status FROM outbox_events").unwrap().trim() == "published"
     });
@@ -68,18 +63,11 @@ fn unsupported_channel_binding_is_reported_once() {
 
 #[test]
 fn schema_of_a_config_file_selects_the_tables_in_every_command() {
-    use crate::job::Job;
-    use crate::run::assert_prints;
-
     let database = crate::database::Database::new();
     let config = "schema = 'shop'\nid = '/id'\nfailures = 'database'\nrelay = true\n\
         [on.'*']\nsql = 'INSERT INTO effects VALUES (:n)'\nparams.n.integer = '/n'";
     let job = Job::new(Some(database.url()), "CREATE TABLE effects (n integer)", config);
-    let run = |line: &str| {
-        let words: Vec<_> = line.split(' ').chain(["--config", "c.toml"]).collect();
-        job.home.run(&words)
-    };
-    assert_prints(&run("migrate").expect(0), &["the schema shop"]);
+    job.run("migrate").expect_prints(0, &["the schema shop"]);
     job.publish([r#"{"id": "good", "n": 1}"#, r#"{"id": "bad"}"#].map(str::to_owned), &[]);
     let mut consumer = job.start(&[]);
     consumer.until_logged("applied 1, duplicates 0, retried 0, dead-lettered 1");
@@ -100,9 +88,9 @@ fn schema_of_a_config_file_selects_the_tables_in_every_command() {
         ("init --sample in.jsonl --table effects", 0, "schema = \"shop\""),
         ("inbox stats --schema other", 3, "other"),
     ] {
-        assert_prints(&run(line).expect(code), &[expected]);
+        job.run(line).expect_prints(code, &[expected]);
     }
-    let mut relay = crate::service::Service::start(&job.home, &["relay", "--config", "c.toml"]);
+    let mut relay = Service::start(&job.home, &["relay", "--config", "c.toml"]);
     relay.until_logged("publishing events");
     relay.stop();
     let in_public = job.rows("SELECT tablename::text FROM pg_tables WHERE schemaname = 'public'");

@@ -1,56 +1,42 @@
 //! `dlq`, `inbox` and `doctor` with failures in the database.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
-use crate::run::{Home, Output, assert_prints};
-use crate::service::{Service, query};
-
-const BROKER: &str = "sqlqueue:queue.db";
+use crate::job::Job;
+use crate::run::Output;
+use crate::service::query;
 
 /// A consumer whose statement fails until the key's account exists.
 struct Ledger {
-    home: Home,
-    database: String,
+    job: Job,
 }
 
 impl Ledger {
     fn new(database: Option<String>) -> Self {
-        let home = Home::new();
-        let database = database.unwrap_or_else(|| format!("sqlite:{}", home.path("ledger.db").display()));
-        query(
-            &database,
-            "CREATE TABLE accounts (id text); CREATE TABLE entries (account text NOT NULL, id text, n bigint)",
-        );
-        Self { home, database }
+        let schema = "CREATE TABLE accounts (id text); CREATE TABLE entries (account text NOT NULL, id text, n bigint)";
+        Self { job: Job::new(database, schema, "") }
     }
 
     /// Publishes messages whose key is their first character, and consumes until `sql` counts this many rows.
     fn consume(&self, settings: &str, ids: &[&str], (sql, count): (&str, usize)) {
-        let config = format!(
-            "consumer = 'ledger'\nsource = 'entries'\nbroker = '{BROKER}'\ndatabase = '{}'\nid = '/id'\nretry = []\n{settings}\n[on.'*']\n\
+        self.job.configure(&format!(
+            "id = '/id'\nretry = []\n{settings}\n[on.'*']\n\
              sql = 'INSERT INTO entries SELECT (SELECT id FROM accounts WHERE id = :key), :id, count(*) FROM entries'\n\
-             params = {{ key.text = 'key', id.text = 'id' }}",
-            self.database
+             params = {{ key.text = 'key', id.text = 'id' }}"
+        ));
+        self.job.publish(
+            ids.iter().map(|id| json!({ "id": id, "key": id[..1] }).to_string()),
+            &["--key", "/key"],
         );
-        fs::write(self.home.path("c.toml"), config).unwrap();
-        let lines = Vec::from_iter(ids.iter().map(|id| json!({ "id": id, "key": id[..1] }).to_string()));
-        fs::write(self.home.path("in.jsonl"), lines.join("\n")).unwrap();
-        self.run("publish in.jsonl --config c.toml --key /key", 0);
-        let mut consumer = Service::start(&self.home, &["consume", "--config", "c.toml"]);
-        consumer.until_logged("consuming from");
-        consumer.until(sql, |_| query(&self.database, &format!("SELECT 'row' FROM {sql}")).len() == count);
+        let mut consumer = self.job.start(&[]);
+        consumer.until(sql, |_| self.job.count(sql) == count);
         consumer.stop();
     }
 
     /// `DB` stands for the database's URL.
     fn run(&self, line: &str, code: i32) -> Output {
-        self.home
-            .run(&Vec::from_iter(
-                line.split(' ').map(|word| if word == "DB" { &self.database } else { word }),
-            ))
-            .expect(code)
+        let words = line.split(' ').map(|word| if word == "DB" { self.job.database.as_str() } else { word });
+        self.job.home.run(&words.collect::<Vec<_>>()).expect(code)
     }
 
     fn json(&self, line: &str, code: i32) -> Value {
@@ -58,7 +44,7 @@ impl Ledger {
     }
 
     fn assert_prints(&self, line: &str, code: i32, text: &str) {
-        assert_prints(&self.run(line, code), &[text]);
+        self.run(line, code).assert_prints(&[text]);
     }
 }
 
@@ -118,16 +104,13 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
         ledger.json(&format!("dlq list --database DB --after {}", next.as_str().unwrap()), 0)["letters"][0]["messageId"],
         "a3"
     );
-    query(
-        &ledger.database,
-        "UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')",
-    );
+    ledger.job.rows("UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')");
     ledger.assert_prints("doctor --database DB", 0, "no instance has taken");
     ledger.assert_prints("dlq replay --database DB --key a --rate 1000", 0, "replayed 3, left 0");
     ledger.assert_prints("dlq discard --database DB --all", 0, "discarded 1, left 0");
     ledger.run("inbox show b1 --database DB", 1);
     ledger.consume(BLOCKING, &["a5"], ("entries", 5));
-    assert_eq!(query(&ledger.database, "SELECT id FROM entries ORDER BY n"), ["a1", "a2", "a3", "a4", "a5"]);
+    assert_eq!(ledger.job.rows("SELECT id FROM entries ORDER BY n"), ["a1", "a2", "a3", "a4", "a5"]);
 }
 
 #[test]
@@ -146,11 +129,11 @@ fn consumer_switches_to_postgres_and_replays_in_order() {
 fn changing_several_consumers_must_be_explicit() {
     let ledger = Ledger::new(None);
     ledger.consume("failures = 'database'", &["a1", "b1"], ("inbox_failures", 2));
-    query(&ledger.database, "UPDATE inbox_failures SET consumer_name = 'audit' WHERE message_id = 'b1'");
+    ledger.job.rows("UPDATE inbox_failures SET consumer_name = 'audit' WHERE message_id = 'b1'");
     ledger.assert_prints(
         "dlq discard --database DB --all",
         2,
-        "found 1 dead letter of audit, 1 dead letter of ledger; pass --consumer",
+        "found 1 dead letter of audit, 1 dead letter of c; pass --consumer",
     );
     ledger.run("dlq discard --database DB --error= --all-consumers", 2);
     ledger.assert_prints("dlq discard --database DB --all --all-consumers", 0, "discarded 2");
@@ -161,25 +144,16 @@ fn broker_url_with_source_and_consumer_selects_the_broker() {
     let ledger = Ledger::new(None);
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     for (line, database, storage) in [
-        ("replay --source entries --consumer ledger --database sqlite:ledger.db", "", "broker"),
-        ("replay --source entries --consumer ledger", "sqlite:ledger.db", "broker"),
-        ("discard --source entries --consumer ledger", "sqlite:missing.db", "broker"),
-        ("replay --source entries --consumer ledger --failures database", "sqlite:ledger.db", "database"),
-        ("replay", "sqlite:ledger.db", "database"),
+        ("replay --source s --consumer c --database sqlite:shop.db", "", "broker"),
+        ("replay --source s --consumer c", "sqlite:shop.db", "broker"),
+        ("discard --source s --consumer c", "sqlite:missing.db", "broker"),
+        ("replay --source s --consumer c --failures database", "sqlite:shop.db", "database"),
+        ("replay", "sqlite:shop.db", "database"),
     ] {
         let line = format!("dlq {line} --all --dry-run --json --wait 50ms");
-        let mut command = ledger.home.command(&Vec::from_iter(line.split(' ')));
-        let output = command
-            .env("AFTERCOMMIT_BROKER_URL", BROKER)
-            .env("AFTERCOMMIT_DATABASE_URL", database)
-            .output()
-            .unwrap();
-        let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!(
-            (output.status.code(), printed["storage"].as_str()),
-            (Some(0), Some(storage)),
-            "{line}: {printed}"
-        );
+        let mut command = ledger.job.home.command(&Vec::from_iter(line.split(' ')));
+        command.env("AFTERCOMMIT_BROKER_URL", "sqlqueue:queue.db").env("AFTERCOMMIT_DATABASE_URL", database);
+        assert_eq!(Output::of(&mut command).expect(0).json().text("storage"), storage, "{line}");
     }
 }
 
@@ -190,7 +164,7 @@ const PRUNE: &str = "inbox prune --older-than 7d --force";
 fn commands_refuse_a_missing_table() {
     let ledger = Ledger::new(None);
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
-    query(&ledger.database, "DROP TABLE inbox_pauses");
+    ledger.job.rows("DROP TABLE inbox_pauses");
     for command in READING.into_iter().chain([PRUNE]) {
         ledger.assert_prints(&format!("{command} --database DB"), 3, "inbox_pauses is missing");
     }
@@ -205,7 +179,7 @@ fn commands_work_after_the_grant_that_they_print() {
     let role = database.name();
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     query(&database.url(), &format!("CREATE ROLE {role}"));
-    ledger.database = format!("{}?options=-c%20role%3D{role}", database.url());
+    ledger.job.database = format!("{}?options=-c%20role%3D{role}", database.url());
     for command in READING {
         ledger.assert_prints(&format!("{command} --database DB"), 3, "GRANT SELECT ON");
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_conformance::proxy::Proxy;
 use rustix::process::Signal;
 
-use crate::crash::{EXPECTED, assert_failed_assertions, log_summary, logs};
+use crate::crash::{EXPECTED, assert_failed_assertions, assert_log, ten_identical_logs};
 use crate::database::Database;
 use crate::frozen::{IMMEDIATE_EXIT, assert_all_listed, interrupted};
 use crate::interrupted::{assert_exits_cleanly, wait_for_crash};
@@ -122,32 +122,7 @@ pub(crate) fn lab_prints_the_expected_assertions_and_log<B: Broker>() {
         (lab_thread.join().unwrap().expect(0), run.unwrap())
     });
     assert_eq!(output.lines("[assert]"), EXPECTED);
-    let expected = [
-        "[producer] mid-1 - - confirmed",
-        "[producer] mid-2 - - confirmed",
-        "[producer] mid-3 - - confirmed",
-        "[consumer] mid-1 1 FIRST received",
-        "[consumer] mid-1 1 FIRST business_committed",
-        "[consumer] mid-1 1 FIRST crash_injected",
-        "[lab] mid-1 - - snapshot",
-        "[consumer] mid-1 1 REDELIVERED received",
-        "[consumer] mid-1 1 REDELIVERED duplicate_skipped",
-        "[consumer] mid-1 1 REDELIVERED done",
-        "[consumer] mid-2 1 FIRST received",
-        "[consumer] mid-2 1 FIRST business_committed",
-        "[consumer] mid-2 1 FIRST done",
-        "[consumer] mid-3 1 FIRST received",
-        "[consumer] mid-3 1 FIRST business_committed",
-        "[consumer] mid-3 1 FIRST done",
-        "[lab] mid-1 - - snapshot",
-        "[lab] mid-2 - - snapshot",
-        "[lab] mid-3 - - snapshot",
-    ];
-    let [first, redelivered] = B::REDELIVERED;
-    assert_eq!(
-        log_summary(&output),
-        expected.map(|line| line.replace("FIRST", first).replace("REDELIVERED", redelivered))
-    );
+    assert_log(&output, B::REDELIVERED);
     let first = output.lines("[producer]")[0];
     assert!(first.contains(&format!(" product={} ", B::NAME)), "{first}");
     assert!(first.contains(" destination=orders.crash routingKey=- "), "{first}");
@@ -165,9 +140,7 @@ pub(crate) fn ten_runs_have_identical_logs_on_either_database<B: Broker>() {
     };
     run_all::<B>(&[&three_runs, &three_runs, &three_runs]);
     home.run(&["lab", B::NAME, "consumer-crash", "--broker", &url, "--out", "runs"]).expect(0);
-    let logs = logs(&home.path("runs"));
-    assert_eq!(logs.len(), 10);
-    assert!(logs.iter().all(|log| *log == logs[0]), "the logs differ");
+    ten_identical_logs(&home);
     home.assert_clean();
 }
 

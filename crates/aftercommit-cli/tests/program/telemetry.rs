@@ -1,9 +1,7 @@
 //! Span export from `consume` and `relay`, on a queue file and SQLite.
 
-use std::fs;
-
 use crate::collector::{Collector, attribute};
-use crate::run::Home;
+use crate::run::{Home, Output};
 use crate::service::{Service, example_home, query};
 
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
@@ -27,19 +25,10 @@ fn consume(ids: std::ops::Range<u32>, variables: &[(&str, &str)]) -> (Home, Serv
     let (home, database) = example_home();
     let line =
         |id| format!("{{\"orderId\":\"o-{id}\",\"sku\":\"apple\",\"qty\":1,\"card\":\"in-the-body\"}}\n");
-    fs::write(home.path("in.jsonl"), ids.clone().map(line).collect::<String>()).unwrap();
+    home.write("in.jsonl", ids.clone().map(line).collect::<String>());
     let header = format!("traceparent={}", traceparent());
-    home.run(&[
-        "publish",
-        "in.jsonl",
-        "--config",
-        "stock.toml",
-        "--type",
-        "order.created",
-        "--header",
-        &header,
-    ])
-    .expect(0);
+    home.run_line("publish in.jsonl --config stock.toml --type order.created", &["--header", &header])
+        .expect(0);
     let mut consumer = start(&home, &CONSUME, variables);
     consumer.until_logged(&format!("applied {},", ids.len()));
     assert_eq!(
@@ -79,7 +68,7 @@ fn consume_exports_a_child_of_the_message_with_any_log_filter() {
 fn relay_exports_a_child_of_the_event() {
     let ((home, database), collector) = (example_home(), Collector::start(Some(200)));
     home.run(&["publish", "--config", "stock.toml", "--type", "order.created"]).expect(0);
-    home.run(&["migrate", "--database", &database]).expect(0);
+    home.migrate(&database);
     let insert = "INSERT INTO outbox_events (destination, routing_key, payload, headers) VALUES ('', 'orders', X'7b7d'";
     query(&database, &format!("{insert}, '{{\"traceparent\":\"{}\"}}')", traceparent()));
     let url = format!("{}/spans", collector.url);
@@ -145,15 +134,9 @@ fn invalid_settings_are_reported_and_do_not_prevent_the_start() {
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", "stock.toml", "it has no certificate"),
         (ENDPOINT, "user:s3cret@127.0.0.1", "is not an HTTP URL"),
     ] {
-        let output = home
-            .command(&CONSUME)
-            .arg("--check")
-            .env(ENDPOINT, &collector.url)
-            .env(name, value)
-            .output()
-            .unwrap();
-        let error = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(0), "{error}");
+        let mut check = home.command(&CONSUME);
+        let error =
+            Output::of(check.arg("--check").env(ENDPOINT, &collector.url).env(name, value)).expect(0).err;
         assert!(error.starts_with("exporting no spans: "), "{error}");
         assert!(error.contains(name) && error.contains(expected) && !error.contains("s3cret"), "{error}");
     }

@@ -6,10 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use crate::run::{Home, Output};
 
 fn run(home: &Home, arguments: &[&str], variables: &[(&str, &OsStr)]) -> Output {
-    let mut command = home.command(arguments);
-    let output = command.envs(variables.iter().copied()).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Output { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+    Output::of(home.command(arguments).envs(variables.iter().copied()))
 }
 
 /// The value is not visible on the command line.
@@ -29,8 +26,8 @@ fn error_names_the_variable() {
         assert!(output.err.contains(variable) && !output.err.contains("secret"), "{}", output.all());
     }
     let url = OsStr::new("oracle://u:secret@h/d");
-    let output = run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)]).expect(2);
-    assert!(output.err.contains("AFTERCOMMIT_DATABASE_URL"), "{}", output.all());
+    run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)])
+        .expect_stderr(2, "AFTERCOMMIT_DATABASE_URL");
     // An option overrides the variable, and the error names the option.
     let arguments = ["demo", "--broker", "nats://h"];
     let output = run(&home, &arguments, &[("AFTERCOMMIT_BROKER_URL", url)]).expect(2);
@@ -43,8 +40,8 @@ fn empty_variable_counts_as_unset() {
     let empty = OsStr::new("");
     let urls = ["AFTERCOMMIT_BROKER_URL", "AFTERCOMMIT_DATABASE_URL"].map(|name| (name, empty));
     run(&home, &["demo"], &urls).expect(0);
-    let output = run(&home, &["lab", "sqlqueue", "consumer-crash"], &[("XDG_DATA_HOME", empty)]).expect(0);
-    assert!(output.err.contains(".local/share/aftercommit/lab"), "{}", output.all());
+    run(&home, &["lab", "sqlqueue", "consumer-crash"], &[("XDG_DATA_HOME", empty)])
+        .expect_stderr(0, ".local/share/aftercommit/lab");
     let before = std::fs::read_dir(home.path("")).unwrap().count();
     run(&home, &["demo"], &[("TMPDIR", empty), ("RUST_LOG", empty)]).expect(0);
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), before);
@@ -60,8 +57,8 @@ fn tmpdir_that_is_unusable_is_named() {
     let output = run(&home, &["demo"], &[("TMPDIR", folder.as_os_str())]).expect(2);
     assert!(output.err.contains("not UTF-8") && output.err.contains("TMPDIR"), "{}", output.all());
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0, "left behind");
-    let output = run(&home, &["demo"], &[("TMPDIR", OsStr::new("/nowhere/at/all"))]).expect(3);
-    assert!(output.err.contains("/nowhere/at/all (from TMPDIR)"), "{}", output.all());
+    run(&home, &["demo"], &[("TMPDIR", OsStr::new("/nowhere/at/all"))])
+        .expect_stderr(3, "/nowhere/at/all (from TMPDIR)");
     #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
     {
         let servers = crate::servers::Servers::new();

@@ -40,7 +40,7 @@ pub(super) fn firing(minutes: &[Scrape], window: usize) -> BTreeSet<String> {
         "tests": [{ "interval": "1m", "input_series": Vec::from_iter(series), "promql_expr_test": [query] }],
     });
     let home = Home::new();
-    fs::write(home.path("test.yml"), test.to_string()).unwrap();
+    home.write("test.yml", test.to_string());
     let output = home.command_of("promtool").args(["test", "rules", "test.yml"]).output();
     let output = output.expect("no promtool; `cargo xtask setup` installs it");
     // It expects none, and so prints those that fire.

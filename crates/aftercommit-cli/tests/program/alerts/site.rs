@@ -8,7 +8,7 @@ use super::rules::{Scrape, firing, runbook, scrape};
 use crate::database::Database;
 use crate::job::Job;
 use crate::run::Output;
-use crate::service::{Service, eventually_within, until};
+use crate::service::{Service, eventually_within};
 
 pub(super) const STORED: &str = "failures = 'database'";
 
@@ -74,7 +74,14 @@ impl Site {
     }
 
     pub(super) fn until_rows(&mut self, from: &str, count: usize) -> &mut Self {
-        until(from, || self.job.rows(&format!("SELECT '' FROM {from}")).len() == count);
+        self.job.until_rows(from, count);
+        self
+    }
+
+    pub(super) fn until_all_logged(&mut self, text: &str) -> &mut Self {
+        for process in self.targets.iter_mut().flat_map(|(_, process)| process) {
+            process.until_logged(text);
+        }
         self
     }
 

@@ -1,7 +1,5 @@
 //! Authentication and authorization.
 
-use std::fs;
-
 use aftercommit::admin::Admin;
 use aftercommit::console::axum::{self, Router, extract::Request, middleware::map_request};
 use aftercommit::console::{Access, User};
@@ -25,8 +23,8 @@ fn routes() -> Vec<&'static str> {
 /// A database with a record of the consumer `billing`, and its URL.
 fn home() -> (Home, String) {
     let home = Home::new();
-    home.run(&["migrate", "--database", DATABASE]).expect(0);
-    let url = format!("sqlite:{}", home.path("shop.db").display());
+    home.migrate(DATABASE);
+    let url = home.url("sqlite", "shop.db");
     query(&url, "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('billing', 'm')");
     (home, url)
 }
@@ -97,8 +95,8 @@ fn foreign_hosts_and_origins_are_refused() {
         assert_eq!(status("POST", pause, &[("origin", origin)]), 303, "{origin}");
     }
     assert_eq!(query(&url, "SELECT reason FROM inbox_pauses"), ["upgrade"]);
-    let wrong = home.run(&["console", "--database", DATABASE, "--table-prefix", "other_"]).expect(3);
-    assert!(wrong.err.contains("--table-prefix"), "{}", wrong.all());
+    home.run(&["console", "--database", DATABASE, "--table-prefix", "other_"])
+        .expect_stderr(3, "--table-prefix");
 }
 
 #[test]
@@ -127,10 +125,9 @@ fn read_only_console_refuses_every_change_and_offers_none() {
 fn non_loopback_address_needs_credentials_that_identify_the_operator() {
     let (home, url) = home();
     for command in [&["console", "--database", DATABASE][..], &["demo", "--console"]] {
-        let refused = home.run(&[command, &["--listen", "0.0.0.0:0"]].concat()).expect(2);
-        assert!(refused.err.contains("needs credentials"), "{}", refused.all());
+        home.run(&[command, &["--listen", "0.0.0.0:0"]].concat()).expect_stderr(2, "needs credentials");
     }
-    fs::write(home.path("users.txt"), "alice:first-password\r\nbob:second:pässword\r\n").unwrap();
+    home.write("users.txt", "alice:first-password\r\nbob:second:pässword\r\n");
     let console = Console::start(&home, &["console", "--database", DATABASE, "--credentials", "users.txt"]);
     let request = |method, page, credential: &str| {
         let basic = format!("Basic {}", BASE64_STANDARD.encode(credential));
@@ -217,7 +214,7 @@ fn prefix_covers_every_page_and_only_the_probe_is_open() {
     }
     assert_eq!(query(&url, "SELECT action FROM inbox_audit"), ["pause"; 3]);
     for prefix in ["https://shop.test/ops", "/a//b", "/../a", "/{id}", "/ops/*", "/a b"] {
-        let refused = home.run(&["console", "--database", DATABASE, "--path-prefix", prefix]).expect(2);
-        assert!(refused.err.contains("such as /ops/messages"), "{}", refused.all());
+        home.run(&["console", "--database", DATABASE, "--path-prefix", prefix])
+            .expect_stderr(2, "such as /ops/messages");
     }
 }

@@ -15,10 +15,10 @@ use serde_json::json;
 use super::webdriver::Browser;
 use super::{Console, href};
 use crate::run::Home;
-use crate::service::query;
+use crate::service::sqlite;
 
 const MARKUP: &str = "\"'></pre></textarea><img src=x onerror=alert(1)><script>alert(1)</script>\u{202e}";
-const DATABASE: [&str; 2] = ["--database", "sqlite:shop.db"];
+const DATABASE: &str = "sqlite:shop.db";
 
 struct Inspector {
     browser: Browser,
@@ -66,18 +66,15 @@ impl Inspector {
 #[test]
 fn empty_pages_are_accessible() {
     let home = Home::new();
-    home.run(&["migrate", DATABASE[0], DATABASE[1]]).expect(0);
-    let console = Console::start(&home, &["console", DATABASE[0], DATABASE[1]]);
+    home.migrate(DATABASE);
+    let console = Console::start(&home, &["console", "--database", DATABASE]);
     let inspector = Inspector::new(&home, &console);
     for page in ["overview", "failures", "outbox", "doctor", "audit", "search", "missing"] {
         inspector.inspect(&console, &format!("empty-{page}"), page);
     }
     inspector.inspect(&console, "no-match-failures", "failures?error=timeout");
     inspector.inspect(&console, "no-match-search", "search?id=order-1");
-    query(
-        &format!("sqlite:{}", home.path("shop.db").display()),
-        "DROP TABLE inbox_failures; DROP TABLE outbox_events",
-    );
+    sqlite(&home, "shop.db", "DROP TABLE inbox_failures; DROP TABLE outbox_events");
     for page in ["overview", "failures"] {
         console.shows(page, "inbox_failures");
         inspector.inspect(&console, &format!("unreadable-{page}"), page);
@@ -162,7 +159,7 @@ fn with_bodies(home: &Home, bodies: &[Vec<u8>]) -> (Console, Vec<String>) {
         store.failure_admin().import(&scope, &dead_letters).await.unwrap();
         store.pool().close().await;
     });
-    let console = Console::start(home, &["console", DATABASE[0], DATABASE[1]]);
+    let console = Console::start(home, &["console", "--database", DATABASE]);
     (console, (1..=bodies.len()).map(|row| format!("failure?row={row}")).collect())
 }
 

@@ -3,7 +3,7 @@
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::webdriver::{Browser, ENTER, TAB};
-use super::{Console, ledger, publish, wait_for_rows};
+use super::{Console, ledger, publish};
 use crate::job::Job;
 
 fn open(job: &Job) -> (Console, Browser) {
@@ -20,7 +20,7 @@ fn operator_replays_a_group_and_pauses_and_resumes() {
     publish(&job, Some("new"), &["a1", "a2", "a3"]);
     publish(&job, None, &["b1"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "inbox_failures", 4);
+    job.until_rows("inbox_failures", 4);
     let (console, browser) = open(&job);
     browser.shows("c has 4 dead letters");
     assert_eq!(browser.run("return location.href"), console.url("overview"));
@@ -35,7 +35,7 @@ fn operator_replays_a_group_and_pauses_and_resumes() {
     browser.shows("Replay 3 dead letters?");
     browser.activate("form", "Replay 3");
     browser.shows("3 of 3 changed");
-    wait_for_rows(&job, "inbox_failures", 1);
+    job.until_rows("inbox_failures", 1);
 
     browser.activate("main", "Overview");
     browser.shows("c has 1 dead letter");
@@ -46,12 +46,12 @@ fn operator_replays_a_group_and_pauses_and_resumes() {
     browser.until("the pause and its reason", |text| {
         text.contains("c is paused") && text.contains("\nupgrade\n")
     });
-    wait_for_rows(&job, "inbox_instances WHERE state = 'paused'", 1);
+    job.until_rows("inbox_instances WHERE state = 'paused'", 1);
     publish(&job, Some("new"), &["a1", "a4"]);
     browser.shows("c\nPaused");
     assert_eq!(job.rows("SELECT id FROM entries").len(), 3);
     browser.activate(".consumer", "Resume");
-    wait_for_rows(&job, "inbox_messages", 4);
+    job.until_rows("inbox_messages", 4);
     consumer.stop();
     assert_eq!(job.rows("SELECT id FROM entries ORDER BY id"), ["a1", "a2", "a3", "a4"]);
     assert_eq!(

@@ -1,6 +1,6 @@
 //! What the pages show and change, over HTTP.
 
-use super::{Console, href, ledger, publish, wait_for_rows};
+use super::{Console, href, ledger, publish};
 use crate::job::Job;
 use crate::run::Home;
 
@@ -34,7 +34,7 @@ on_every_database!(
 
 pub(super) fn migrated(database: Option<String>) -> Job {
     let job = ledger(database, "database");
-    job.home.run(&["migrate", "--database", &job.database]).expect(0);
+    job.home.migrate(&job.database);
     job
 }
 
@@ -50,13 +50,13 @@ fn confirmation_excludes_dead_letters_that_arrive_later(database: Option<String>
     let replay = href(&console.shows("failures", "4 dead letters"), "failure-action?action=replay");
     let form = console.confirmation(&replay, "Replay 3 dead letters?");
     publish(&job, Some("new"), &["a4"]);
-    wait_for_rows(&job, "inbox_failures", 5);
+    job.until_rows("inbox_failures", 5);
     job.rows("INSERT INTO accounts VALUES ('new')");
 
     // Behind a load balancer, another instance gets the confirmation, and a double click sends it twice.
     other.confirm(&replay, &form, "3 of 3 changed");
     console.confirm(&replay, &form, "0 of 3 changed");
-    wait_for_rows(&job, "inbox_failures", 2);
+    job.until_rows("inbox_failures", 2);
     assert_eq!(job.rows("SELECT id FROM entries ORDER BY id"), ["a1", "a2", "a3"]);
     console.shows(console.get("search?id=a1+").header("location"), "Handled and recorded in the inbox");
 
@@ -147,8 +147,7 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
             console.shows(page, if page == "overview" { "inbox is incomplete" } else { "Cannot read" });
         assert!(!html.contains("Nothing in this database") && !html.contains("No dead"), "{html}");
     }
-    let refused = job.home.run(&["consumer", "pause", "--config", "c.toml"]).expect(3);
-    assert!(refused.err.contains("inbox_audit"), "{}", refused.all());
+    job.run("consumer pause").expect_stderr(3, "inbox_audit");
     assert_eq!(job.rows("SELECT reason FROM inbox_pauses"), [""; 0], "changed without a record");
 }
 
@@ -159,7 +158,7 @@ fn reader_sees_every_page_and_operator_makes_every_change() {
     let (job, role) = (ledger(Some(database.url()), "database"), database.name());
     publish(&job, Some("new"), &["a1", "a2"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "inbox_failures", 2);
+    job.until_rows("inbox_failures", 2);
     consumer.stop();
     job.rows(&format!(
         "CREATE ROLE {role}; GRANT SELECT ON ALL TABLES IN SCHEMA public TO {role}; \
@@ -203,7 +202,7 @@ fn broker_storage_shows_its_command_instead_of_a_zero_count() {
     let job = ledger(None, "broker");
     publish(&job, Some("new"), &["a1", "a2"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "(SELECT sum(dead_lettered) AS n FROM inbox_activity) WHERE n = 2", 1);
+    job.until_rows("(SELECT sum(dead_lettered) AS n FROM inbox_activity) WHERE n = 2", 1);
     consumer.stop();
     // A shutdown does not wait long to deregister.
     job.rows("DELETE FROM inbox_instances");
@@ -217,9 +216,8 @@ fn broker_storage_shows_its_command_instead_of_a_zero_count() {
     assert!(overview.contains("c has no running instance"), "{overview}");
     assert!(!console.shows("failures?consumer=c", command).contains("No "));
     console.shows("search?id=a1", "Dead-lettered at the broker");
-    let printed = job.home.run(&Vec::from_iter(
-        command.replace("URL", "sqlqueue:queue.db").split(' ').skip(1).chain(["--json", "--wait", "50ms"]),
-    ));
+    let line = command.strip_prefix("aftercommit ").unwrap().replace("URL", "sqlqueue:queue.db");
+    let printed = job.home.run_line(&line, &["--json", "--wait", "50ms"]);
     assert_eq!(printed.expect(0).json().number("total"), 2);
     // No consumer has recorded its activity.
     job.rows("DELETE FROM inbox_activity");
@@ -232,7 +230,7 @@ fn audit_log_records_every_cli_change_except_dry_runs() {
     publish(&job, Some("new"), &["a1", "a2", "a3", "a4"]);
     publish(&job, Some("open"), &["b1"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "entries, inbox_sources", 1);
+    job.until_rows("entries, inbox_sources", 1);
     consumer.stop();
     job.rows(
         "INSERT INTO outbox_events (event_id, destination, status) VALUES ('e1', 'orders', 'failed'), ('e2', 'orders', 'failed'); \
@@ -255,7 +253,7 @@ fn audit_log_records_every_cli_change_except_dry_runs() {
         "inbox prune --older-than 1d --force",
         "inbox forget --consumer c --source s --force",
     ] {
-        job.home.run(&Vec::from_iter(line.split(' ').chain(["--database", &job.database]))).expect(0);
+        job.run_on_database(line).expect(0);
     }
     let actions = [
         "replay", "discard", "import", "replay", "discard", "retry", "discard", "pause", "resume", "prune",
@@ -265,7 +263,7 @@ fn audit_log_records_every_cli_change_except_dry_runs() {
         audit(&job),
         actions.map(|action| format!("cli {action} done {}", if action == "import" { 2 } else { 1 }))
     );
-    let listed = job.home.run(&["audit", "--config", "c.toml", "--id", "a2", "--json"]).expect(0).json();
+    let listed = job.run("audit --id a2 --json").expect(0).json();
     assert_eq!(listed.at("/changes/0/target"), r#"dead letters of c at the broker, source "s", id "a2""#);
     assert!(
         listed.at("/changes/0/operator").as_str().unwrap().contains('@')
@@ -281,7 +279,7 @@ fn long_change_shows_progress_and_can_be_stopped_by_another_process() {
     publish(&job, Some("new"), &Vec::from_iter(ids.iter().map(String::as_str)));
     let (consumer, console) = (job.start(&[]), Console::of(&job));
     // The console caches its first count.
-    wait_for_rows(&job, "inbox_failures WHERE state = 'dead'", 120);
+    job.until_rows("inbox_failures WHERE state = 'dead'", 120);
     let first = console.shows("failures", "120 dead letters");
     consumer.stop();
     let second = console.shows(&href(&first, "failures?after="), ">m69<");
@@ -291,13 +289,13 @@ fn long_change_shows_progress_and_can_be_stopped_by_another_process() {
         &job.home,
         &["dlq", "replay", "--config", "c.toml", "--all", "--rate", "1"],
     );
-    wait_for_rows(&job, "inbox_audit WHERE status = 'running' AND changed > 0", 1);
+    job.until_rows("inbox_audit WHERE status = 'running' AND changed > 0", 1);
     assert!(console.get("change?id=1").text().contains("<progress"));
     assert_eq!(console.post("stop?id=1", "").status, 303);
     assert!(
         console.shows("change?id=1", "Stopped").contains("Stop requested by</dt><dd class=\"text\">alice")
     );
-    let replayed = job.rows("SELECT 'row' FROM inbox_failures WHERE state = 'waiting'").len();
+    let replayed = job.count("inbox_failures WHERE state = 'waiting'");
     assert_eq!((audit(&job), replayed < 120), (vec![format!("cli replay stopped {replayed}")], true));
     drop(replay);
     job.rows("UPDATE inbox_audit SET status = 'running', updated_at = '2020-01-01T00:00:00.000Z'");

@@ -1,6 +1,6 @@
 //! Searching by a field, selecting rows and cancelling scheduled events, over HTTP.
 
-use super::{Console, href, ledger, migrated, publish, wait_for_rows};
+use super::{Console, href, ledger, migrated, publish};
 
 on_every_database!(
     only_selected_dead_letters_change_and_in_their_original_order,
@@ -32,11 +32,11 @@ fn checking(html: &str, rows: &[usize]) -> String {
 
 fn only_selected_dead_letters_change_and_in_their_original_order(database: Option<String>) {
     let job = ledger(database, "database");
-    let config = std::fs::read_to_string(job.home.path("c.toml")).unwrap();
-    std::fs::write(job.home.path("c.toml"), format!("key = '/account'\n{config}")).unwrap();
+    let config = job.home.read("c.toml");
+    job.home.write("c.toml", format!("key = '/account'\n{config}"));
     publish(&job, Some("new"), &["a1", "a2", "a3", "a4", "a5"]);
     let (consumer, console) = (job.start(&[]), Console::of(&job));
-    wait_for_rows(&job, "inbox_failures WHERE state = 'dead'", 5);
+    job.until_rows("inbox_failures WHERE state = 'dead'", 5);
     let list = console.shows("failures", "5 dead letters");
     assert_eq!(
         (listed(&list), tab_counts(&list)),
@@ -54,7 +54,7 @@ fn only_selected_dead_letters_change_and_in_their_original_order(database: Optio
     job.rows("INSERT INTO accounts VALUES ('new')");
     let replay = format!("failure-action?action=replay&{}", checking(&list, &[0, 1, 4]));
     console.confirm(&replay, &console.confirmation(&replay, "1 of the 3 selected rows"), "2 of 2 changed");
-    wait_for_rows(&job, "inbox_failures", 1);
+    job.until_rows("inbox_failures", 1);
     // A table without a key or a deleted row is read in insertion order.
     assert_eq!(job.rows("SELECT id FROM entries"), ["a1", "a5"]);
     assert_eq!(job.rows("SELECT message_id FROM inbox_failures"), ["a3"]);
@@ -115,7 +115,7 @@ fn cancellation_reports_an_event_that_a_relay_took_first(database: Option<String
         &job.home,
         &["relay", "--database", &job.database, "--broker", "sqlqueue:queue.db"],
     );
-    wait_for_rows(&job, "outbox_events WHERE status = 'published'", 1);
+    job.until_rows("outbox_events WHERE status = 'published'", 1);
     relay.stop();
     let change = console.confirm(&two, &form, "&#34;s2&#34; was not cancelled: too late");
     assert!(change.contains("1 of 2 changed") && listed(&change) == ["s4"], "{change}");

@@ -1,8 +1,6 @@
 //! The overview, `status`, `doctor` and the gauge show the same findings.
 
-use super::{Console, ledger, wait_for_rows};
-use crate::job::Job;
-use crate::run::{Output, assert_prints};
+use super::{Console, ledger};
 use crate::service::{Service, get};
 
 /// A heartbeat in the future stays current, however long the test takes.
@@ -35,19 +33,15 @@ const FINDINGS: [(&str, &str); 12] = [
     ("retention_blocked", "a does not prune its inbox on s"),
 ];
 
-fn run(job: &Job, command: &str) -> Output {
-    job.home.run(&Vec::from_iter(command.split(' ').chain(["--database", &job.database])))
-}
-
 fn all_agree(database: Option<String>) {
     let job = ledger(database, "database");
-    assert_prints(&run(&job, "status").expect(3), &["inbox_schema_versions", "aftercommit migrate"]);
+    job.run_on_database("status").expect_prints(3, &["inbox_schema_versions", "aftercommit migrate"]);
     let (mut consumer, console) = (job.start(&["--listen", "127.0.0.1:0"]), Console::of(&job));
     let relay =
         Service::start(&job.home, &["relay", "--database", &job.database, "--broker", "sqlqueue:queue.db"]);
-    wait_for_rows(&job, "outbox_relays, inbox_instances", 1);
-    assert_eq!(run(&job, "status").expect(0).out, "nothing needs attention\n");
-    assert_eq!(run(&job, "status forget-relays").expect(0).out, "forgot 0 relays\n");
+    job.until_rows("outbox_relays, inbox_instances", 1);
+    assert_eq!(job.run_on_database("status").expect(0).out, "nothing needs attention\n");
+    assert_eq!(job.run_on_database("status forget-relays").expect(0).out, "forgot 0 relays\n");
     let page = console.shows("overview", "Nothing in this database needs attention");
     assert!(page.split_once(">Relays<").unwrap().1.contains("Running"), "{page}");
     relay.stop();
@@ -56,8 +50,9 @@ fn all_agree(database: Option<String>) {
     job.rows(
         &FACTS.replace("OLD", "'2020-01-01T00:00:00.000Z'").replace("LIVE", "'2100-01-01T00:00:00.000Z'"),
     );
-    let status = job.home.run(&["status", "--config", "c.toml", "--json"]).expect(1).json();
-    let (page, doctor) = (console.shows("overview", "1 failed event"), run(&job, "doctor").expect(1).out);
+    let status = job.run("status --json").expect(1).json();
+    let (page, doctor) =
+        (console.shows("overview", "1 failed event"), job.run_on_database("doctor").expect(1).out);
     let (address, findings) = (consumer.address(), status.at("/findings").as_array().unwrap());
     consumer.until("the gauge", |_| get(&address, "/metrics").1.contains("aftercommit_findings 12\n"));
     let (items, metrics) = (Vec::from_iter(page.split("<li class=").skip(1)), get(&address, "/metrics").1);
@@ -75,19 +70,19 @@ fn all_agree(database: Option<String>) {
     }
 
     for index in [0, 2, 3] {
-        job.home
-            .run(&Vec::from_iter(findings[index]["command"].as_str().unwrap().split(' ').skip(1)))
-            .expect(0);
+        let command = findings[index]["command"].as_str().unwrap();
+        job.home.run_line(command.strip_prefix("aftercommit ").unwrap(), &[]).expect(0);
     }
-    let left = run(&job, "status").expect(1).out;
+    let left = job.run_on_database("status").expect(1).out;
     assert_eq!([0, 1, 2, 3].map(|index| left.contains(FINDINGS[index].1)), [false, true, false, false]);
-    assert_prints(&run(&job, "audit"), &["acknowledge losses of a: offsets 10 to 909 in partition 0 of s"]);
-    run(&job, "status --consumer c").expect(0);
+    job.run_on_database("audit")
+        .assert_prints(&["acknowledge losses of a: offsets 10 to 909 in partition 0 of s"]);
+    job.run_on_database("status --consumer c").expect(0);
     for command in ["status --consumer typo", "status acknowledge --consumer typo"] {
-        assert_prints(&run(&job, command).expect(2), &["typo", "a, b, c"]);
+        job.run_on_database(command).expect_prints(2, &["typo", "a, b, c"]);
     }
     job.rows("ALTER TABLE outbox_relays RENAME COLUMN has_stopped TO other");
-    assert_prints(&run(&job, "status").expect(1), &["the outbox is incomplete", FINDINGS[1].1]);
+    job.run_on_database("status").expect_prints(1, &["the outbox is incomplete", FINDINGS[1].1]);
 }
 
 #[test]

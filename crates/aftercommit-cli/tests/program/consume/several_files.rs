@@ -1,9 +1,7 @@
 //! One process with several config files, and a config file's relay settings.
 
-use std::fs;
-
-use crate::run::{Home, assert_prints};
-use crate::service::{Service, query};
+use crate::run::Home;
+use crate::service::{Service, count, query};
 
 const BOTH: [&str; 5] = ["consume", "--config", "orders.toml", "--config", "billing.toml"];
 
@@ -25,7 +23,7 @@ struct Shop {
 impl Shop {
     fn new() -> Self {
         let home = Home::new();
-        let database = format!("sqlite:{}", home.path("shop.db").display());
+        let database = home.url("sqlite", "shop.db");
         query(&database, "CREATE TABLE invoices (position integer PRIMARY KEY, n integer)");
         Self { home, database }
     }
@@ -45,17 +43,17 @@ impl Shop {
                 text += &format!("{key} = '{value}'\n");
             }
         }
-        fs::write(self.home.path(&format!("{name}.toml")), format!("{text}{settings}\n{route}")).unwrap();
+        self.home.write(&format!("{name}.toml"), format!("{text}{settings}\n{route}"));
     }
 
     fn publish_orders(&self, count: u32) {
         let lines: String = (1..=count).map(|n| format!("{{\"n\":{n}}}\n")).collect();
-        fs::write(self.home.path("in.jsonl"), lines).unwrap();
+        self.home.write("in.jsonl", lines);
         self.home.run(&["publish", "in.jsonl", "--config", "orders.toml"]).expect(0);
     }
 
-    fn count(&self, rows: &str) -> String {
-        query(&self.database, &format!("SELECT CAST(count(*) AS text) FROM {rows}")).concat()
+    fn count(&self, from: &str) -> usize {
+        count(&self.database, from)
     }
 }
 
@@ -66,15 +64,15 @@ fn consumers_share_one_relay_with_the_settings_of_a_file() {
     shop.write("orders", relay, FORWARD);
     shop.write("billing", "source = 'test.billing'\nbindings = ['test.invoices/#']", STORE);
     let checked = shop.home.run(&[&BOTH[..], &["--check"]].concat()).expect(0);
-    assert_prints(&checked, &["orders.toml is valid", "billing.toml is valid"]);
+    checked.assert_prints(&["orders.toml is valid", "billing.toml is valid"]);
     shop.publish_orders(20);
 
     let mut process = Service::start(&shop.home, &BOTH);
     process.until_logged("billing: consuming from test.billing");
-    process.until("the invoices", |_| shop.count("invoices") == "20");
-    process.until("the relay", |_| shop.count("outbox_events WHERE status = 'published'") == "40");
+    process.until("the invoices", |_| shop.count("invoices") == 20);
+    process.until("the relay", |_| shop.count("outbox_events WHERE status = 'published'") == 40);
     let log = process.stop();
-    assert_eq!(shop.count("invoices WHERE n = position"), "20");
+    assert_eq!(shop.count("invoices WHERE n = position"), 20);
     assert_eq!(log.matches("publishing the outbox's events").count(), 1, "{log}");
     for consumer in ["orders", "billing"] {
         assert!(log.contains(&format!("{consumer}: stopped: applied 20, duplicates 0")), "{log}");
@@ -87,7 +85,7 @@ fn flag_of_the_relay_overrides_its_key() {
     shop.write("orders", "[relay]\nattempts = 0", STORE);
     shop.home.run(&["migrate", "--config", "orders.toml"]).expect(0);
     let relay = ["relay", "--config", "orders.toml"];
-    assert_prints(&shop.home.run(&relay).expect(2), &["attempts must not be 0"]);
+    shop.home.run(&relay).expect_prints(2, &["attempts must not be 0"]);
     let mut process = Service::start(&shop.home, &[&relay[..], &["--attempts", "1"]].concat());
     process.until_logged("publishing events");
     process.stop();
@@ -114,14 +112,14 @@ fn files_that_cannot_share_a_process_are_refused() {
         ("bindings = ['invoices/#']", "billing.toml: the relay has the topic_prefix".to_owned()),
     ] {
         shop.write("billing", settings, STORE);
-        assert_prints(&shop.home.run(&BOTH).expect(2), &[expected]);
+        shop.home.run(&BOTH).expect_prints(2, &[expected]);
     }
     assert!(!shop.home.path("queue.db").exists());
-    assert_eq!(shop.count("sqlite_master WHERE name = 'inbox_messages'"), "0");
+    assert_eq!(shop.count("sqlite_master WHERE name = 'inbox_messages'"), 0);
 
     shop.write("billing", "database = 'sqlite:other.db'", STORE);
     shop.home.run(&[&BOTH[..], &["--check", "--database", "sqlite:shop.db"]].concat()).expect(0);
-    assert_prints(&shop.home.run(&[&BOTH[..], &["--try", "in.jsonl"]].concat()).expect(2), &["one --config"]);
+    shop.home.run(&[&BOTH[..], &["--try", "in.jsonl"]].concat()).expect_prints(2, &["one --config"]);
 }
 
 #[test]
@@ -133,10 +131,10 @@ fn consumer_that_cannot_start_stops_the_others_before_the_relay_publishes() {
     query(&shop.database, "INSERT INTO outbox_events (destination, routing_key) VALUES ('', 'orders')");
     shop.write("orders", "declare = false\nrelay = true", FORWARD);
     shop.write("billing", "declare = false", STORE);
-    assert_prints(&shop.home.run(&BOTH).expect(3), &["failed to start the consumer billing"]);
-    assert_eq!(shop.count("outbox_events WHERE status <> 'pending' OR attempts > 0"), "0");
+    shop.home.run(&BOTH).expect_prints(3, &["failed to start the consumer billing"]);
+    assert_eq!(shop.count("outbox_events WHERE status <> 'pending' OR attempts > 0"), 0);
     // An instance that shuts down gracefully removes its heartbeat.
-    assert_eq!(shop.count("inbox_instances"), "0");
+    assert_eq!(shop.count("inbox_instances"), 0);
 }
 
 #[cfg(feature = "postgres")]
@@ -151,5 +149,5 @@ fn pool_has_a_connection_for_every_lane_of_every_file() {
     let check = |url: &str| shop.home.run(&[&BOTH[..], &["--check", "--database", url]].concat());
     check(&url).expect(0);
     let limited = check(&format!("{url}?connection_limit=20")).expect(2);
-    assert_prints(&limited, &["orders.toml and billing.toml have 24 lanes together", "raise it to 26"]);
+    limited.assert_prints(&["orders.toml and billing.toml have 24 lanes together", "raise it to 26"]);
 }

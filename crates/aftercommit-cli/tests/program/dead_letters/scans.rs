@@ -3,7 +3,6 @@
 use aftercommit::{FailureClass, Message};
 
 use super::{Fixture, id};
-use crate::run::Home;
 
 /// Groups ids by their key, which is their first character.
 fn by_key(ids: impl IntoIterator<Item = String>) -> Vec<String> {
@@ -12,8 +11,7 @@ fn by_key(ids: impl IntoIterator<Item = String>) -> Vec<String> {
     ids
 }
 
-fn commands_keep_the_order(home: &Home, url: &str) {
-    let fixture = Fixture::new(url);
+fn commands_keep_the_order(fixture: &Fixture) {
     let mut ids: Vec<_> = (0..20).flat_map(|number| ["a", "b"].map(|key| format!("{key}{number}"))).collect();
     for id in &ids {
         fixture.dead_letter(
@@ -21,15 +19,15 @@ fn commands_keep_the_order(home: &Home, url: &str) {
             FailureClass::Poison,
         );
     }
-    fixture.dlq(home, "replay", &["--all", "--dry-run"]).expect(0);
-    fixture.dlq(home, "list", &["--limit", "3"]).expect(0);
-    let partial = fixture.dlq(home, "show", &["--id", "c0", "--max-skipped", "5"]).expect(1).all();
+    fixture.dlq("replay --all --dry-run").expect(0);
+    fixture.dlq("list --limit 3").expect(0);
+    let partial = fixture.dlq("show --id c0 --max-skipped 5").expect(1).all();
     assert!(!partial.contains("not found") && partial.contains("--max-skipped"), "{partial}");
-    let limited = fixture.dlq(home, "discard", &["--id", "b9", "--limit", "1"]).expect(0);
+    let limited = fixture.dlq("discard --id b9 --limit 1").expect(0);
     assert_eq!(limited.out.trim(), "discarded 1");
     ids.retain(|id| id != "b9");
 
-    let replay = || fixture.dlq(home, "replay", &["--all", "--json"]).expect(0).json();
+    let replay = || fixture.dlq("replay --all --json").expect(0).json();
     let results =
         std::thread::scope(|scope| [scope.spawn(replay), scope.spawn(replay)].map(|it| it.join().unwrap()));
     assert_eq!(results[0].number("replayed") + results[1].number("replayed"), 39);
@@ -41,8 +39,7 @@ fn commands_keep_the_order(home: &Home, url: &str) {
 
 #[test]
 fn commands_keep_the_order_on_sqlqueue() {
-    let home = Home::new();
-    commands_keep_the_order(&home, &format!("sqlqueue:{}", home.path("orders.db").display()));
+    commands_keep_the_order(&Fixture::on_sqlqueue());
 }
 
 /// Dead letters are republished if the delivery limit is unknown, and requeued otherwise.
@@ -51,29 +48,27 @@ fn commands_keep_the_order_on_sqlqueue() {
 fn commands_keep_the_order_on_rabbitmq() {
     let servers = crate::servers::Servers::new();
     for query in ["", "?assume_no_delivery_limit=true"] {
-        commands_keep_the_order(
-            &Home::new(),
-            &format!("{}{query}", servers.broker().split('?').next().unwrap()),
-        );
+        let url = format!("{}{query}", servers.broker().split('?').next().unwrap());
+        commands_keep_the_order(&Fixture::new(&url));
     }
 }
 
 #[cfg(feature = "kafka")]
 #[test]
 fn commands_keep_the_order_on_kafka() {
-    commands_keep_the_order(&Home::new(), &test_servers::services::kafka::url().unwrap());
+    commands_keep_the_order(&Fixture::new(&test_servers::services::kafka::url().unwrap()));
 }
 
 #[cfg(feature = "pulsar")]
 #[test]
 fn commands_keep_the_order_on_pulsar() {
-    commands_keep_the_order(&Home::new(), &test_servers::services::pulsar::url().unwrap());
+    commands_keep_the_order(&Fixture::new(&test_servers::services::pulsar::url().unwrap()));
 }
 
 #[cfg(feature = "rocketmq")]
 #[test]
 fn commands_keep_the_order_on_rocketmq() {
-    commands_keep_the_order(&Home::new(), &test_servers::services::rocketmq::url().unwrap());
+    commands_keep_the_order(&Fixture::new(&test_servers::services::rocketmq::url().unwrap()));
 }
 
 /// The broker first deletes files one minute after its start.
@@ -94,20 +89,11 @@ fn expired_dead_letters_are_reported_on_rocketmq() {
         fixture.dead_letter(&Message::new(vec![b'x'; 600_000]).with_id(id), FailureClass::Poison);
     }
     let expected = "deleted 2 messages before they were read";
-    let expiry = async {
-        let mut interval = tokio::time::interval(std::time::Duration::from_secs(1));
-        while !fixture
-            .broker
-            .diagnose(&fixture.billing)
-            .await
-            .unwrap()
-            .iter()
-            .any(|it| it.what.contains(expected))
-        {
-            interval.tick().await;
-        }
+    let has_expired = || {
+        let findings = fixture.runtime.block_on(fixture.broker.diagnose(&fixture.billing)).unwrap();
+        findings.iter().any(|it| it.what.contains(expected))
     };
-    fixture.runtime.block_on(async { tokio::time::timeout(2 * super::TIMEOUT, expiry).await }).unwrap();
-    let listed = fixture.dlq(&Home::new(), "list", &[]).expect(0).all();
+    assert!(crate::service::eventually_within(240, has_expired), "no dead letter has expired");
+    let listed = fixture.dlq("list").expect(0).all();
     assert!(listed.contains(expected) && listed.contains("1 dead letter;"), "{listed}");
 }

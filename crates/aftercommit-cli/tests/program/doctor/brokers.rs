@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit::{RetryPolicy, Subscription, connect};
+use aftercommit::{RetryPolicy, Subscription};
 use serde_json::json;
 use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 
@@ -15,9 +15,7 @@ fn unique() -> String {
 
 fn declare(url: &str, source: &str) {
     let subscription = Subscription::new("c", source).unwrap().with_retry(RetryPolicy::new([]).unwrap());
-    tokio::runtime::Runtime::new()
-        .unwrap()
-        .block_on(async { connect(url).await.unwrap().declare(&subscription).await.unwrap() });
+    crate::service::declare(url, &subscription);
 }
 
 fn check(url: &str, source: &str, code: i32) -> Vec<String> {
@@ -52,32 +50,22 @@ fn kafka_replication_retention_size_start_and_checksums_are_checked() {
         format!("kafka://{}", cluster.bootstrap()),
         kafka::Operator::at(&cluster.nodes()[0].bootstrap(), Duration::from_secs(60)).unwrap(),
     );
-    let create = [
-        "--bootstrap-server",
-        &cluster.bootstrap(),
-        "--create",
-        "--topic",
-        "orders",
-        "--replication-factor",
-        "3",
-    ];
-    cluster.nodes()[0].tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
+    let create = |topic: &str, replicas: &str| {
+        let line = format!(
+            "--bootstrap-server {} --create --topic {topic} --replication-factor {replicas}",
+            cluster.bootstrap()
+        );
+        let arguments: Vec<_> = line.split(' ').collect();
+        cluster.nodes()[0].tool("org.apache.kafka.tools.TopicCommand", &arguments).unwrap();
+    };
+    create("orders", "3");
     operator
         .configure_topic(
             "orders",
             &[("retention.ms", "3600000"), ("max.message.bytes", "8000000"), ("min.insync.replicas", "1")],
         )
         .unwrap();
-    let create = [
-        "--bootstrap-server",
-        &cluster.bootstrap(),
-        "--create",
-        "--topic",
-        "orders.c.dead",
-        "--replication-factor",
-        "1",
-    ];
-    cluster.nodes()[0].tool("org.apache.kafka.tools.TopicCommand", &create).unwrap();
+    create("orders.c.dead", "1");
 
     let found = check(&format!("{url}?start=latest"), "orders", 1);
     assert_named(&found, "risk", &["orders.c.dead", "replica"]);

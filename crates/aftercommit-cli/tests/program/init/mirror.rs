@@ -1,12 +1,9 @@
 //! `init`, `publish`, `doctor` and `dlq` for a mirror.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
 use super::{SCHEMA, init, init_and_try, try_samples};
 use crate::job::Job;
-use crate::run::assert_prints;
 
 /// As Kafka's console consumer prints them with their keys.
 const CHANGES: &str = "\
@@ -20,18 +17,16 @@ fn configure(job: &Job, table: &str, samples: &str, more: &[&str]) -> String {
     let written =
         init(job, samples, &[&["--table", table, "--broker", "sqlqueue:queue.db"], more].concat()).expect(0);
     assert!(written.out.contains(&format!("\nmirror = \"{table}\"\n")), "{samples}: {}", written.all());
-    fs::write(job.home.path("c.toml"), &written.out).unwrap();
+    job.home.write("c.toml", &written.out);
     written.all()
 }
 
 /// Publishes the samples, and consumes until each has an inbox record. Returns the log.
 fn apply(job: &Job) -> String {
-    let published = job.home.run(&["publish", "sample.json", "--config", "c.toml", "--json"]).expect(0);
-    let count = published.json().number("published").to_string();
+    let published = job.run("publish sample.json --json").expect(0);
+    let count = published.json().number("published");
     let mut consumer = job.start(&["--database", &job.database]);
-    consumer.until("all events", |_| {
-        job.rows("SELECT CAST(count(*) AS text) FROM inbox_messages") == [count.as_str()]
-    });
+    consumer.until("all events", |_| job.count("inbox_messages") as u64 == count);
     consumer.stop()
 }
 
@@ -52,7 +47,7 @@ pub(super) fn written_config_mirrors_its_sample(database: Option<String>) {
     );
     assert!(printed.contains("warning: the events of products have no schema"), "{printed}");
     let tried = try_samples(&job, "c.toml", &[]).expect(0);
-    assert_prints(&tried, &["1234567.89", "2026-04-03"]);
+    tried.assert_prints(&["1234567.89", "2026-04-03"]);
     assert!(!tried.out.contains('\u{1b}') && job.rows("SELECT 'x' FROM products").is_empty());
     apply(&job);
     assert_eq!(
@@ -145,9 +140,9 @@ fn each_form_of_change_event_is_recognised() {
         configure(&job, "t", &sample.to_string(), &[]);
         try_samples(&job, "c.toml", &[]).expect(0);
     }
-    assert_prints(&init(&job, r#"{"id": 1, "op": "c"}"#, &["--table", "t"]).expect(0), &["INSERT INTO"]);
+    init(&job, r#"{"id": 1, "op": "c"}"#, &["--table", "t"]).expect_prints(0, &["INSERT INTO"]);
     assert!(configure(&job, "t", r#"{"id": 1, "new": 2}"#, &["--mirror"]).contains("ADD COLUMN"));
-    assert_prints(&init(&job, &change.to_string(), &["--table", "log"]).expect(2), &["primary key"]);
+    init(&job, &change.to_string(), &["--table", "log"]).expect_prints(2, &["primary key"]);
 }
 
 #[test]
@@ -163,13 +158,10 @@ fn avro_sample_gives_a_config_but_cannot_be_run() {
         printed.contains("set `schema_registry`") && printed.contains(r#"{ "full_name" = "Full Name" }"#),
         "{printed}"
     );
-    job.home.run(&["consume", "--config", "c.toml", "--check"]).expect(0);
-    assert_prints(&try_samples(&job, "c.toml", &[]).expect(2), &["Avro"]);
-    assert_prints(&job.home.run(&["publish", "sample.json", "--config", "c.toml"]).expect(2), &["Avro"]);
-    assert_prints(
-        &init(&job, &row.to_string(), &["--table", "products"]).expect(0),
-        &["text = \"/full_name\""],
-    );
+    job.run("consume --check").expect(0);
+    try_samples(&job, "c.toml", &[]).expect_prints(2, &["Avro"]);
+    job.run("publish sample.json").expect_prints(2, &["Avro"]);
+    init(&job, &row.to_string(), &["--table", "products"]).expect_prints(0, &["text = \"/full_name\""]);
 }
 
 #[test]
@@ -193,24 +185,22 @@ fn published_file_is_applied_once_and_in_order() {
 #[test]
 fn doctor_and_dlq_read_the_config() {
     let job = Job::new(None, "CREATE TABLE t (id int PRIMARY KEY)", "mirror = 't'");
-    let run = |words: &[&str]| job.home.run(&[words, &["--config", "c.toml"]].concat());
     let mut consumer = job.start(&[]);
-    let healthy = run(&["doctor"]).expect(0).all();
+    let healthy = job.run("doctor").expect(0).all();
     assert!(!healthy.contains("for ever"), "{healthy}");
 
-    fs::write(job.home.path("in.jsonl"), "[]\n{\"id\":1}").unwrap();
-    assert_prints(&run(&["publish", "in.jsonl"]).expect(2), &["in.jsonl:1: the body is not a change event"]);
-    job.home
-        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
-        .expect(0);
-    consumer.until("the dead letter", |_| run(&["dlq", "list"]).out.contains("not a change event"));
-    assert_eq!(job.rows("SELECT 'x' FROM t").len(), 0);
-    run(&["dlq", "discard", "--all"]).expect(0);
-    consumer.until("the next event", |_| job.rows("SELECT 'x' FROM t").len() == 1);
+    let lines = "[]\n{\"id\":1}";
+    job.home.write("in.jsonl", lines);
+    job.run("publish in.jsonl").expect_prints(2, &["in.jsonl:1: the body is not a change event"]);
+    job.publish_unchecked("s", lines);
+    consumer.until("the dead letter", |_| job.run("dlq list").out.contains("not a change event"));
+    assert_eq!(job.count("t"), 0);
+    job.run("dlq discard --all").expect(0);
+    consumer.until("the next event", |_| job.count("t") == 1);
     consumer.stop();
 
     job.rows("DROP TABLE t");
-    assert_prints(&run(&["doctor"]).expect(1), &["cannot mirror t"]);
+    job.run("doctor").expect_prints(1, &["cannot mirror t"]);
     job.rows("DROP TABLE inbox_mirror");
-    assert_prints(&run(&["doctor"]).expect(1), &["inbox_mirror is missing"]);
+    job.run("doctor").expect_prints(1, &["inbox_mirror is missing"]);
 }

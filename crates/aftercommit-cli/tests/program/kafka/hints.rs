@@ -1,7 +1,7 @@
 //! Advice for a Kafka that is unreachable or refuses access.
 
 use super::node;
-use crate::hints::{CHECK_RUNNING, assert_advice, mock_tcp};
+use crate::hints::{CHECK_RUNNING, assert_broker_advice, assert_refused, mock_tcp};
 use crate::run::Home;
 
 const CHECK_BROKER: &str = "check that Kafka is running";
@@ -9,7 +9,7 @@ const CHECK_BROKER: &str = "check that Kafka is running";
 #[test]
 fn refused_login_advises_on_credentials_and_sasl() {
     let wrong = node::with_login("secret");
-    assert_advice(&["demo", "--broker", &wrong], &["check the user, password", "sasl=scram-sha-512"]);
+    assert_broker_advice(&wrong, &["check the user, password", "sasl=scram-sha-512"]);
 }
 
 #[test]
@@ -25,32 +25,21 @@ fn lab_uses_the_login_throughout_and_never_prints_it() {
 fn wrong_protocol_is_distinguished_from_a_closed_port() {
     let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     for scheme in ["kafka", "kafkas"] {
-        assert_advice(
-            &["demo", "--broker", &format!("{scheme}://u:secret@{http}")],
-            &[CHECK_BROKER, "advertised.listeners"],
-        );
+        assert_broker_advice(&format!("{scheme}://u:secret@{http}"), &[CHECK_BROKER, "advertised.listeners"]);
     }
     // TLS to a plain-text port.
     let tls = node::url().replacen("kafka://", "kafkas://", 1);
-    assert_advice(&["demo", "--broker", &tls], &[CHECK_BROKER]);
+    assert_broker_advice(&tls, &[CHECK_BROKER]);
     let closed = "kafka://u:secret@127.0.0.1:1,127.0.0.1:2";
-    assert_advice(
-        &["demo", "--broker", closed],
-        &["127.0.0.1:1,127.0.0.1:2 cannot be reached", CHECK_RUNNING],
-    );
+    assert_broker_advice(closed, &["127.0.0.1:1,127.0.0.1:2 cannot be reached", CHECK_RUNNING]);
 }
 
 #[test]
 fn reserved_or_invalid_url_settings_are_refused_before_the_run() {
-    let home = Home::new();
-    for (url, expected) in [
+    assert_refused(&[
         ("kafka://u:secret@one,two?group=secret", "each run sets group itself"),
         ("kafka://u:secret@one,two?visibilty=secret", "\"visibilty\""),
         ("kafka://u:secret@one,two/path", "path"),
         ("kafkas://u:se/cret@one,two", "%2F"),
-    ] {
-        let output = home.run(&["demo", "--broker", url]).expect(2);
-        assert!(output.err.contains("--broker: ") && output.err.contains(expected), "{}", output.all());
-        assert!(!output.all().contains("cret"), "{}", output.all());
-    }
+    ]);
 }

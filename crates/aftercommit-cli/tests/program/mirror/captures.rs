@@ -67,11 +67,10 @@ impl Replay {
         let source =
             |(name, it): (_, &Capture)| format!("{{ name = '{prefix}{name}', mirror = '{}' }},", it.copy());
         let sources = String::from_iter(names.iter().zip(&captures).map(source));
-        fs::write(
-            home.path("mirror.toml"),
+        home.write(
+            "mirror.toml",
             format!("consumer = 'mirror'\nlanes = 1\nsource = [{sources}]\n{settings}"),
-        )
-        .unwrap();
+        );
         let mut service = Service::spawn(&home, &mut consume(&home, &node::address(), &database));
         service.until_logged("consuming from");
         Self { address: service.address(), service, captures, database, _home: home }
@@ -185,7 +184,7 @@ fn mirror_pauses_at_a_migration_and_resumes_after_alter_table() {
 fn example_runs_without_kafka_connect() {
     let (home, database) = (Home::new(), database(&example("schema.sql")));
     let url = database.url();
-    fs::write(home.path("mirror.toml"), example("mirror.toml")).unwrap();
+    home.write("mirror.toml", example("mirror.toml"));
     let mut publish =
         home.command(&["publish", &format!("{EXAMPLE}/changes.jsonl"), "--config", "mirror.toml"]);
     publish.env("AFTERCOMMIT_BROKER_URL", format!("kafka://{}?partitions=1", node::address()));

@@ -11,7 +11,6 @@ use test_servers::services::{connect, kafka, postgres};
 
 use self::replica::Replica;
 use super::{count, example};
-use crate::run::assert_prints;
 use crate::service::{eventually_within, query};
 
 const CONNECTOR: &str = "shop";
@@ -134,7 +133,7 @@ impl Pipeline {
                 "missing: id = -70002",
                 "surplus: id = -70003",
             ];
-            assert_prints(&replica.verify(&url, "2s").expect(1), &expected);
+            replica.verify(&url, "2s").expect_prints(1, &expected);
             replica.execute("UPDATE $table SET name = left(name, -1) WHERE id = -70001; UPDATE $table SET id = -70002 WHERE id = -70003");
             replica.verify(&url, "2s").expect(0);
         }

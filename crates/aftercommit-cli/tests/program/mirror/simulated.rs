@@ -38,7 +38,7 @@ struct Mirror {
 impl Mirror {
     fn new(config: &str, registry: Option<apicurio::Node>) -> Self {
         let (home, database) = (Home::new(), database(&format!("{}; {HISTORY}", example("schema.sql"))));
-        std::fs::write(home.path("mirror.toml"), config).unwrap();
+        home.write("mirror.toml", config);
         Self { home, database, kafka: kafka::Node::start(Default::default()).unwrap(), registry }
     }
 

@@ -5,7 +5,6 @@ use test_servers::services::{mysql, postgres};
 
 use super::mirror;
 use crate::job::Job;
-use crate::run::assert_prints;
 use crate::service::query;
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/mirror");
@@ -156,7 +155,7 @@ fn copy_that_is_narrower_than_the_original_is_named() {
 fn write_connector(job: &Job, printed: &str, changes: &Value) {
     let mut connector: Value = serde_json::from_str(printed).unwrap();
     connector["config"].as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-    std::fs::write(job.home.path("connector.json"), connector.to_string()).unwrap();
+    job.home.write("connector.json", connector.to_string());
 }
 
 #[test]
@@ -226,9 +225,9 @@ fn printed_setup_is_the_examples_and_each_harmful_change_of_it_is_named() {
     write_connector(&job, &mirror(&job, "check", &url, &["--print", "connector"]).expect(0).out, &json!({}));
     assert_eq!(problems(&job, &url, &options), [[""; 2]; 0]);
 
-    std::fs::write(job.home.path("connector.json"), "{\"database.password\": \"secret\"").unwrap();
+    job.home.write("connector.json", "{\"database.password\": \"secret\"");
     let refused = mirror(&job, "check", &url, &options).expect(2);
-    assert_prints(&refused, &["not JSON"]);
+    refused.assert_prints(&["not JSON"]);
     assert!(!refused.all().contains("secret"));
 }
 

@@ -9,7 +9,6 @@ use test_servers::services::postgres::{Node, NodeOptions, Pooler};
 use super::mirror;
 use crate::database::Database;
 use crate::job::Job;
-use crate::run::assert_prints;
 use crate::service::{Service, query};
 
 /// Each difference as text, such as `different 3 price`.
@@ -31,7 +30,7 @@ fn differences(job: &Job, original: &str) -> Vec<String> {
 
 fn migrated(copy: Option<String>, schema: &str, config: &str) -> Job {
     let job = Job::new(copy, schema, &format!("mirror = 't'\n{config}"));
-    job.home.run(&["migrate", "--config", "c.toml"]).expect(0);
+    job.run("migrate").expect(0);
     job
 }
 
@@ -147,17 +146,13 @@ fn between_all_databases(flavor: Flavor) {
         &postgres[0].url(),
         &settings.map(|it| format!("ALTER DATABASE {} SET {it};", postgres[0].name())).concat(),
     );
-    mysql[0].run(|mysql_original| {
-        mysql[1].run(|mysql_copy| {
-            let copies = [Some(postgres[1].url()), Some(format!("{mysql_copy}?timezone=-05:00")), None];
-            for (from, original) in [postgres[0].url().as_str(), mysql_original].into_iter().enumerate() {
-                for (to, copy) in copies.iter().enumerate() {
-                    types_are_compared_exactly((original, from), (copy.clone(), to));
-                    rows_are_matched_in_any_order((original, from), (copy.clone(), to));
-                }
-            }
-        });
-    });
+    let copies = [Some(postgres[1].url()), Some(format!("{}?timezone=-05:00", mysql[1].url())), None];
+    for (from, original) in [postgres[0].url(), mysql[0].url()].iter().map(String::as_str).enumerate() {
+        for (to, copy) in copies.iter().enumerate() {
+            types_are_compared_exactly((original, from), (copy.clone(), to));
+            rows_are_matched_in_any_order((original, from), (copy.clone(), to));
+        }
+    }
 }
 
 #[test]
@@ -212,30 +207,33 @@ fn difference_stays_in_the_status_until_a_run_is_clean() {
     );
     let job = migrated(None, &schema, "exclude = ['secret']\nrename.mail = 'email'");
     let verify = |code| mirror(&job, "verify", &url, &["--wait", "1ms"]).expect(code);
-    let status = |code| job.home.run(&["status", "--config", "c.toml"]).expect(code);
+    let status = |code| job.run("status").expect(code);
     let [different, missing] =
         [format!("different: id = {}, in mail", id(1)), format!("missing: id = {}", id(2))];
-    assert_prints(
-        &verify(1),
-        &[&different, &missing, r"surplus: id = no\u{1b}uuid", "execute-snapshot", "delete the surplus rows"],
-    );
-    job.home.run(&["status", "acknowledge", "--consumer", "c", "--config", "c.toml"]).expect(0);
-    assert_prints(
-        &status(1),
-        &["critical: c has a copy of s that differs", "1 missing, 1 surplus and 1 different rows"],
-    );
+    verify(1).assert_prints(&[
+        &different,
+        &missing,
+        r"surplus: id = no\u{1b}uuid",
+        "execute-snapshot",
+        "delete the surplus rows",
+    ]);
+    job.run("status acknowledge --consumer c").expect(0);
+    status(1).assert_prints(&[
+        "critical: c has a copy of s that differs",
+        "1 missing, 1 surplus and 1 different rows",
+    ]);
 
     job.rows(&format!("UPDATE t SET email = 'a' WHERE own = 1; UPDATE t SET id = '{}' WHERE own = 2", id(2)));
     verify(1);
     assert_eq!(status(1).lines("  detail").len(), 1);
     job.rows("UPDATE t SET email = 'b' WHERE own = 2");
-    assert_prints(&verify(0), &["t equals public.t; rows compared: 2"]);
+    verify(0).assert_prints(&["t equals public.t; rows compared: 2"]);
     status(0);
 
     query(&original.url(), "ALTER TABLE t ADD phone text");
-    assert_prints(&verify(1), &["no column for phone"]);
+    verify(1).assert_prints(&["no column for phone"]);
     query(&original.url(), "ALTER TABLE t ENABLE ROW LEVEL SECURITY");
-    assert_prints(&verify(3), &["row-level security"]);
+    verify(3).assert_prints(&["row-level security"]);
     query(&original.url(), &format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }
 
@@ -263,7 +261,7 @@ fn original_may_be_a_standby_or_behind_a_pooler() {
     let job = migrated(None, table, "");
     for url in [standby.url(), pooler.url()] {
         assert_eq!(differences(&job, &url), ["missing 2"]);
-        assert_prints(&mirror(&job, "check", &url, &[]).expect(1), &["wal_level is replica"]);
+        mirror(&job, "check", &url, &[]).expect_prints(1, &["wal_level is replica"]);
     }
 }
 
@@ -279,12 +277,10 @@ fn tables_that_cannot_be_compared_are_refused() {
         (&["--table", "other"], "primary key is (n), but the copy's is (id)"),
         (&["--source", "x"], "no mirror of x"),
     ] {
-        assert_prints(&mirror(&job, "verify", &database.url(), options).expect(2), &[expected]);
+        mirror(&job, "verify", &database.url(), options).expect_prints(2, &[expected]);
     }
-    assert_prints(
-        &mirror(&job, "verify", &job.database.replace("postgres:", "sqlite:"), &[]).expect(2),
-        &["--original"],
-    );
+    mirror(&job, "verify", &job.database.replace("postgres:", "sqlite:"), &[])
+        .expect_prints(2, &["--original"]);
 }
 
 fn event(lsn: usize, id: usize, database: &str) -> String {
@@ -308,7 +304,7 @@ fn lagging_mirror(original: &Database, copy: &Database) -> (Job, Service) {
     );
     job.publish((1..=EVENTS).map(|lsn| event(lsn, 1, original.name())), &[]);
     let mut consumer = job.start(&[]);
-    consumer.until("the first event", |_| job.rows("SELECT 'x' FROM t").len() == 2);
+    consumer.until("the first event", |_| job.count("t") == 2);
     (job, consumer)
 }
 
@@ -323,20 +319,14 @@ fn lag_is_no_difference_after_the_grant_that_lets_it_read_the_progress() {
         "CREATE ROLE {role} LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO {role}; REVOKE ALL ON inbox_mirror FROM {role}"
     ));
     let as_role = copy.url().replace("//aftercommit@", &format!("//{role}@"));
-    let verify = || {
-        mirror(
-            &job,
-            "verify",
-            &original.url(),
-            &["--database", &as_role, "--table", "orders", "--wait", "4s"],
-        )
-    };
+    let options = ["--database", &as_role, "--table", "orders", "--wait", "4s"];
+    let verify = || mirror(&job, "verify", &original.url(), &options);
     let grant = format!("GRANT SELECT ON public.inbox_mirror TO {role}");
-    assert_prints(&verify().expect(3), &[&grant]);
+    verify().expect_prints(3, &[&grant]);
     job.rows(&grant);
     let output = verify();
     job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
-    assert_prints(&output.expect(0), &["t equals public.orders"]);
+    output.expect_prints(0, &["t equals public.orders"]);
 }
 
 /// The backlog takes several times the wait, and one row changes in both tables without ever being equal.
@@ -358,8 +348,8 @@ fn lag_is_no_difference() {
         is_done.store(true, Ordering::Relaxed);
         output
     });
-    assert_prints(&output.expect(0), &["t equals public.orders", "and so was not compared: 1"]);
+    output.expect_prints(0, &["t equals public.orders", "and so was not compared: 1"]);
     assert_eq!(job.rows("SELECT n::text FROM t WHERE id = 1"), [EVENTS.to_string()]);
     job.rows(&format!("CREATE TABLE orders {ORDERS}"));
-    assert_prints(&mirror(&job, "verify", &copy.url(), &[]).expect(2), &["are from the database"]);
+    mirror(&job, "verify", &copy.url(), &[]).expect_prints(2, &["are from the database"]);
 }

@@ -7,28 +7,21 @@ use crate::job::Job;
 
 const ROWS: usize = 1700;
 
-fn count(job: &Job, rows: &str) -> usize {
-    job.rows(&format!("SELECT CAST(count(*) AS text) FROM {rows}"))[0].parse().unwrap()
-}
-
 fn children_precede_their_parent(database: Option<String>) {
     let job =
         Job::new(database, "CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t)", "mirror = 't'");
     let child = |lsn, op, id: usize, parent: usize| event(lsn, op, &json!({"id": id, "parent": parent}));
     job.publish((1..=ROWS).map(|id| child(id, "r", id, 0)), &[]);
     let mut mirror = job.start(&[]);
-    mirror.until("the overflow", |_| count(&job, "inbox_mirror WHERE name LIKE 'deferred:%'") == ROWS - 1000);
+    mirror.until("the overflow", |_| job.count("inbox_mirror WHERE name LIKE 'deferred:%'") == ROWS - 1000);
     mirror.stop();
 
     let parent = event(ROWS + 3, "r", &json!({"id": 0, "parent": null}));
     job.publish([child(ROWS + 1, "d", ROWS, 0), child(ROWS + 2, "u", ROWS - 1, 1), parent], &[]);
     let mut mirror = job.start(&[]);
-    mirror.until("all rows", |_| count(&job, "t") == ROWS);
-    assert_eq!([count(&job, "t WHERE parent = 0"), count(&job, "t WHERE parent = 1")], [ROWS - 2, 1]);
-    assert_eq!(
-        [count(&job, "inbox_mirror WHERE name LIKE 'deferred:%'"), count(&job, "inbox_failures")],
-        [0, 0]
-    );
+    mirror.until("all rows", |_| job.count("t") == ROWS);
+    assert_eq!([job.count("t WHERE parent = 0"), job.count("t WHERE parent = 1")], [ROWS - 2, 1]);
+    assert_eq!([job.count("inbox_mirror WHERE name LIKE 'deferred:%'"), job.count("inbox_failures")], [0, 0]);
 }
 
 /// No row can be written before all the others are.
@@ -40,9 +33,9 @@ fn all_rows_exchange_a_unique_value(database: Option<String>) {
     };
     job.publish(placed(0), &[]);
     let mut mirror = job.start(&[]);
-    mirror.until("the first places", |_| count(&job, "t") == ROWS);
+    mirror.until("the first places", |_| job.count("t") == ROWS);
     job.publish(placed(1), &[]);
-    mirror.until("the new places", |_| count(&job, &format!("t WHERE place = (id + 1) % {ROWS}")) == ROWS);
+    mirror.until("the new places", |_| job.count(&format!("t WHERE place = (id + 1) % {ROWS}")) == ROWS);
 }
 
 #[test]

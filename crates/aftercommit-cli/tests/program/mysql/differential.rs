@@ -7,7 +7,6 @@ mod init;
 mod random;
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use serde_json::{Value, json};
 
@@ -132,18 +131,12 @@ impl Trial {
         let tables =
             format!("CREATE TABLE bound (id int PRIMARY KEY, {columns}); CREATE TABLE literal LIKE bound");
         let job = Job::new(Some(self.url.split('?').next().unwrap().to_owned()), &tables, "");
-        job.home.run(&["migrate", "--database", &self.url]).expect(0);
+        job.home.migrate(&self.url);
         job
     }
 
     fn configure(&self, job: &Job, config: &str) {
-        self.write_config(job, &format!("id = '/id'\n{SETTLING}{config}"));
-    }
-
-    fn write_config(&self, job: &Job, config: &str) {
-        let common =
-            format!("consumer = 'c'\nbroker = 'sqlqueue:queue.db'\nsource = 's'\ndatabase = '{}'", self.url);
-        fs::write(job.home.path("c.toml"), format!("{common}\n{config}")).unwrap();
+        job.configure_for(&self.url, &format!("id = '/id'\n{SETTLING}{config}"));
     }
 
     /// Sends a few messages to a route for each template, one at a time and then in batches.

@@ -6,7 +6,7 @@ use super::{name_of, on_both_servers};
 use crate::doctor::{assert_named, findings};
 use crate::errors::fails;
 use crate::job::Job;
-use crate::run::{Home, assert_prints};
+use crate::run::Home;
 use crate::service::query;
 
 on_both_servers!(
@@ -24,13 +24,12 @@ fn statements(url: &str) {
     );
     let check = |sql: &str| {
         job.configure(&format!("[on.'*']\nsql = {}\nparams.n.integer = '/n'", serde_json::json!(sql)));
-        job.home.run(&["consume", "--config", "c.toml", "--check"])
+        job.run("consume --check")
     };
     check(r"INSERT INTO t SELECT :n FROM `old one` WHERE 'it\'s; :a' <> '' # or; isn't :b").expect(0);
     // Without a database, `publish` accepts the same file.
-    let config = std::fs::read_to_string(job.home.path("c.toml")).unwrap();
-    std::fs::write(job.home.path("c.toml"), config.replace(&format!("database = '{url}'"), "id = '/n'"))
-        .unwrap();
+    let config = job.home.read("c.toml");
+    job.home.write("c.toml", config.replace(&format!("database = '{url}'"), "id = '/n'"));
     job.publish([r#"{"n":1}"#.to_owned()], &[]);
     for (sql, expected) in [
         ("INSERT INTO `old one` VALUES (:n)", "the table old one has the engine MyISAM"),
@@ -41,13 +40,12 @@ fn statements(url: &str) {
         ("INSERT INTO missing VALUES (:n)", "missing"),
         ("UPDATE t SET m = :n", "'m'"),
     ] {
-        assert_prints(&check(sql).expect(2), &["c.toml:6: ", expected]);
+        check(sql).expect_prints(2, &["c.toml:6: ", expected]);
     }
     let local = format!("{url}?timezone=%2B02:00");
-    assert_prints(
-        &job.home.run(&["consume", "--config", "c.toml", "--check", "--database", &local]).expect(2),
-        &["the time zone +02:00", "'m'"],
-    );
+    job.home
+        .run(&["consume", "--config", "c.toml", "--check", "--database", &local])
+        .expect_prints(2, &["the time zone +02:00", "'m'"]);
     assert_eq!(job.rows("SHOW TABLES"), ["old one", "t"]);
 }
 
@@ -85,7 +83,7 @@ fn connection_errors(url: &str) {
 }
 
 fn doctor(url: &str) {
-    Home::new().run(&["migrate", "--database", url]).expect(0);
+    Home::new().migrate(url);
     query(url, "CREATE TABLE legacy (n int) ENGINE = MyISAM");
     let found = findings(&["--database", url, "--allow-unsafe-commit"], 1);
     assert_named(&found, "risk", &["legacy", "InnoDB"]);
@@ -101,10 +99,7 @@ fn lax_server_is_refused_and_still_truncates_nothing() {
     let config = "id = '/s'\n[on.'*']\nsql = 'INSERT INTO t VALUES (:s)'\nparams.s.text = '/s'";
     let job = Job::new(Some(node.url()), "CREATE TABLE t (s varchar(3))", config);
     assert_named(&findings(&["--database", &node.url()], 1), "error", &["innodb_flush_log_at_trx_commit"]);
-    assert_prints(
-        &job.home.run(&["consume", "--config", "c.toml"]).expect(3),
-        &["set innodb_flush_log_at_trx_commit = 1"],
-    );
+    job.run("consume").expect_prints(3, &["set innodb_flush_log_at_trx_commit = 1"]);
     job.publish(["long", "ok"].map(|text| format!(r#"{{"s":"{text}"}}"#)), &[]);
     job.start(&["--allow-unsafe-commit"]).until_logged("applied 1, duplicates 0, retried 0, dead-lettered 1");
     assert_eq!(job.rows("SELECT s FROM t"), ["ok"]);

@@ -1,14 +1,11 @@
 //! A message's statements store what they store in a new session of the `mysql` client.
 
-use std::fs;
-
 use serde_json::json;
 
 use super::client::{Client, SETTLING, consume};
 use super::{empty, on_both_servers};
 use crate::init::try_samples;
 use crate::job::Job;
-use crate::run::assert_prints;
 
 on_both_servers!(
     no_state_passes_between_messages: super::state,
@@ -86,7 +83,7 @@ fn temporary_table(url: &str) {
 
 fn meanings(url: &str) {
     let job = Job::new(Some(url.to_owned()), SCHEMA, "");
-    fs::write(job.home.path("sample.json"), r#"{"sku":"b"}"#).unwrap();
+    job.home.write("sample.json", r#"{"sku":"b"}"#);
     let required = "{ sql = 'UPDATE stock SET n = 0 WHERE sku = :sku', require_row = true }";
     for (sql, code, expected) in [
         (
@@ -100,7 +97,7 @@ fn meanings(url: &str) {
         (format!("[{required}, 'CALL take(1, :sku)']"), 0, &["ROW_COUNT() in a routine"]),
     ] {
         job.configure(&format!("[on.'*']\nsql = {sql}\nparams.sku.text = '/sku'"));
-        assert_prints(&try_samples(&job, "c.toml", &[]).expect(code), expected);
+        try_samples(&job, "c.toml", &[]).expect_prints(code, expected);
     }
 }
 
@@ -125,7 +122,7 @@ fn upsert(url: &str) {
         let job = Job::new(Some(url.to_owned()), schema, "");
         let mut users = vec![user(7, "a", "first"), user(7, "a", "renamed"), user(8, "a", "other")];
         let mut causes = vec!["a unique key matches the other row 7"];
-        fs::write(job.home.path("sample.json"), &users[0]).unwrap();
+        job.home.write("sample.json", &users[0]);
         let written = job
             .home
             .run(&["init", "--sample", "sample.json", "--table", "users", "--database", url])
@@ -133,7 +130,7 @@ fn upsert(url: &str) {
             .out;
         let route = if is_corrected {
             job.configure(&format!("id = '/name'\n{SETTLING}{NULL_GUARD}"));
-            let refused = job.home.run(&["consume", "--config", "c.toml"]);
+            let refused = job.run("consume");
             assert_ne!(refused.code, 0);
             let (_, addition) = refused.err.split_once("that IF with:").expect(&refused.err);
             NULL_GUARD.replace("`id` = :id,", &format!("`id` = :id{},", addition.lines().next().unwrap()))

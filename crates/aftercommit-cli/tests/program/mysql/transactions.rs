@@ -4,7 +4,6 @@ use test_servers::services::mysql::{Node, NodeOptions};
 
 use crate::doctor::{assert_named, findings};
 use crate::job::Job;
-use crate::run::assert_prints;
 
 const SCHEMA: &str = "CREATE TABLE t (n int); CREATE PROCEDURE add_row(n int) INSERT INTO t VALUES (n)";
 const INSERT: &str = "INSERT INTO t VALUES (:n)";
@@ -27,13 +26,13 @@ fn binary_log_has_xa_only_for_a_call_or_on_request() {
         node.sql("FLUSH BINARY LOGS").unwrap();
         job.publish((0..3).map(|n| format!(r#"{{"n":{}}}"#, round * 3 + n)), &[]);
         let mut consumer = job.start(&flags);
-        consumer.until("three more rows", |_| job.rows("SELECT 'row' FROM t").len() == round * 3 + 3);
+        consumer.until("three more rows", |_| job.count("t") == round * 3 + 3);
         assert_eq!(consumer.stop().contains("using XA transactions"), has_xa && kind.is_none());
         let files = node.sql("SHOW BINARY LOGS").unwrap();
         let file = files.lines().last().unwrap().split('\t').next().unwrap();
         let events = node.sql(&format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
         assert_eq!(events.contains("XA START"), has_xa, "{sql} {kind:?}");
-        let queue = format!("sqlqueue:{}", job.home.path("queue.db").display());
+        let queue = job.home.url("sqlqueue", "queue.db");
         let found = findings(&[&["--config", &path, "--broker", &queue], &flags[..]].concat(), 0);
         assert_eq!(
             found.iter().any(|it| it.contains("XA transactions in the binary log")),
@@ -56,11 +55,9 @@ fn refusal_names_the_flag_that_accepts_only_that_setting() {
     let job = Job::new(Some(node.url()), SCHEMA, &config(INSERT));
     let consume = |flags: &[&str]| job.home.run(&[&["consume", "--config", "c.toml"], flags].concat());
     let flag = "--allow-unsafe-setting=innodb_doublewrite";
-    assert_prints(&consume(&[]).expect(3), &[flag]);
-    assert_prints(
-        &consume(&["--allow-unsafe-setting=doublewrite"]).expect(2),
-        &["\"doublewrite\"", "innodb_doublewrite"],
-    );
+    consume(&[]).expect_prints(3, &[flag]);
+    consume(&["--allow-unsafe-setting=doublewrite"])
+        .expect_prints(2, &["\"doublewrite\"", "innodb_doublewrite"]);
     job.start(&[flag]).stop();
     assert_named(
         &findings(&["--database", &node.url(), flag], 0),
@@ -69,6 +66,6 @@ fn refusal_names_the_flag_that_accepts_only_that_setting() {
     );
     node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2").unwrap();
     let refused = consume(&[flag]).expect(3);
-    assert_prints(&refused, &["no storage makes innodb_flush_log_at_trx_commit safe"]);
+    refused.assert_prints(&["no storage makes innodb_flush_log_at_trx_commit safe"]);
     assert!(!refused.all().contains("--allow-unsafe-setting"), "{}", refused.all());
 }

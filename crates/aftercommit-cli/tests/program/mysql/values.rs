@@ -1,7 +1,5 @@
 //! The values that `consume` binds on MySQL are exact, or refused.
 
-use std::fs;
-
 use serde_json::json;
 
 use super::client::{Client, SETTLING, consume};
@@ -180,7 +178,7 @@ fn init(url: &str) {
         assert!(tried.contains(value), "{value}: {tried}");
     }
     // The second has the first one's code, and must not update its row.
-    fs::write(job.home.path("sample.json"), format!("{}\n{}", order(1), order(2))).unwrap();
+    job.home.write("sample.json", format!("{}\n{}", order(1), order(2)));
     let tried = try_samples(&job, "written.toml", &[]).expect(1);
     assert!(tried.out.contains("tried 2 samples, 1 failed"), "{}", tried.all());
 }

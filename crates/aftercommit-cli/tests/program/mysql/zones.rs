@@ -1,7 +1,5 @@
 //! Times under the URL key `timezone`, on a server that is not in UTC.
 
-use std::fs;
-
 use serde_json::json;
 use test_servers::services::mysql::{Flavor, Node, NodeOptions};
 
@@ -9,7 +7,6 @@ use super::client::{SETTLING, consume};
 use super::empty;
 use crate::init::try_samples;
 use crate::job::Job;
-use crate::run::assert_prints;
 
 /// Berlin's rules for 2026. Clocks repeat 02:00 to 03:00 on 25 October.
 const BERLIN: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); INSERT INTO mysql.time_zone_name VALUES ('Europe/Berlin', 1); \
@@ -51,10 +48,7 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
     ] {
         let (url, is_named) = (format!("{}{query}", node.url()), query.contains('/'));
         let job = Job::new(Some(node.url()), SCHEMA, "");
-        let config = format!(
-            "consumer = 'c'\nbroker = 'sqlqueue:queue.db'\nsource = 's'\ndatabase = '{url}'\n{SETTLING}{ROUTES}"
-        );
-        fs::write(job.home.path("c.toml"), config).unwrap();
+        job.configure_for(&url, &format!("{SETTLING}{ROUTES}"));
         let lines = TIMES
             .iter()
             .flat_map(|n| ["clock", "instant"].map(|kind| json!({ "type": kind, "n": n }).to_string()));
@@ -86,7 +80,7 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
         );
         assert_eq!(hours("created", "clocks") == ["8"], !differs, "{query}");
 
-        fs::write(job.home.path("sample.json"), r#"{"n":1}"#).unwrap();
+        job.home.write("sample.json", r#"{"n":1}"#);
         let init = job
             .home
             .run(&["init", "--sample", "sample.json", "--table", "clocks", "--database", &url])
@@ -101,10 +95,10 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
     let mirror =
         "[on.'*']\nsql = 'INSERT INTO clocks (at) VALUES (:at)'\nparams.at.epoch_millis = '/after/at'";
     let mut job = Job::new(Some(node.url()), SCHEMA, mirror);
-    fs::write(job.home.path("sample.json"), r#"{"after":{"at":0}}"#).unwrap();
+    job.home.write("sample.json", r#"{"after":{"at":0}}"#);
     try_samples(&job, "c.toml", &[]).expect(0);
     for (zone, advice) in [("server", "add utc = true"), ("Mars/Olympus", "mysql_tzinfo_to_sql")] {
         job.database = format!("{}?timezone={zone}", node.url());
-        assert_prints(&try_samples(&job, "c.toml", &[]).expect(2), &[advice]);
+        try_samples(&job, "c.toml", &[]).expect_prints(2, &[advice]);
     }
 }

@@ -13,7 +13,7 @@ use test_servers::services::{kafka, pulsar, rocketmq};
 use test_servers::{node, python};
 
 use crate::database::Database;
-use crate::run::Home;
+use crate::run::{Home, Output};
 use crate::service::{Service, eventually_within, query};
 
 const KEYS: u32 = 7;
@@ -45,8 +45,7 @@ impl Example {
             }
         }
         let server = (language == Language::Node).then(Database::new);
-        let database =
-            server.as_ref().map_or(format!("sqlite:{}", home.path("shop.db").display()), Database::url);
+        let database = server.as_ref().map_or(home.url("sqlite", "shop.db"), Database::url);
         if language == Language::Node {
             std::os::unix::fs::symlink(
                 node::modules(&folder.join("package.json")).unwrap(),
@@ -55,19 +54,15 @@ impl Example {
             .unwrap();
         }
         let example = Self { language, home, database, broker: broker.to_owned(), server };
-        query(&example.database, &example.read("schema.sql"));
+        query(&example.database, &example.home.read("schema.sql"));
         example.edit(":3000/", ":${PORT}/");
         example
     }
 
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.home.path(name)).unwrap()
-    }
-
     fn replace(&self, name: &str, old: &str, new: &str) {
-        let text = self.read(name);
+        let text = self.home.read(name);
         assert!(text.contains(old), "{name} lacks {old}");
-        fs::write(self.home.path(name), text.replace(old, new)).unwrap();
+        self.home.write(name, text.replace(old, new));
     }
 
     fn edit(&self, old: &str, new: &str) {
@@ -77,7 +72,7 @@ impl Example {
     fn interpreter(&self) -> Command {
         let mut command = match self.language {
             Language::Python => {
-                python::with_packages(&Vec::from_iter(self.read("requirements.txt").lines())).unwrap()
+                python::with_packages(&Vec::from_iter(self.home.read("requirements.txt").lines())).unwrap()
             }
             Language::Node => Command::new("node"),
         };
@@ -108,14 +103,13 @@ impl Example {
     }
 
     fn publish_file(&self) {
-        let output = self.aftercommit("publish orders.jsonl --type order.placed").output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Output::of(&mut self.aftercommit("publish orders.jsonl --type order.placed")).expect(0);
     }
 
     fn publish(&self, orders: Range<u32>) {
         let lines = orders
             .map(|n| format!("{{\"orderId\": \"o.é:{n}\", \"sku\": \"{}\", \"qty\": {n}}}\n", n % KEYS));
-        fs::write(self.home.path("orders.jsonl"), String::from_iter(lines)).unwrap();
+        self.home.write("orders.jsonl", String::from_iter(lines));
         self.publish_file();
     }
 

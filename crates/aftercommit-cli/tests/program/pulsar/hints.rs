@@ -1,7 +1,7 @@
 //! Advice for a Pulsar that is unreachable or refuses access.
 
 use super::node;
-use crate::hints::{CHECK_RUNNING, assert_advice, mock_tcp};
+use crate::hints::{CHECK_RUNNING, assert_broker_advice, assert_refused, mock_tcp};
 use crate::run::Home;
 
 const CHECK_BROKER: &str = "check that Pulsar is running";
@@ -13,7 +13,7 @@ fn refused_token_is_explained_and_not_printed() {
     // An invalid token, a token without permissions, and no token.
     let unauthorized = node::with_token(&node::plain_url(), &node::token_of("stranger"));
     for url in [node::with_token(&node::plain_url(), "secret"), unauthorized.clone(), node::plain_url()] {
-        assert_advice(&["demo", "--broker", &url], &[TOKEN, "tokenfile="]);
+        assert_broker_advice(&url, &[TOKEN, "tokenfile="]);
     }
     let output = Home::new().run(&["demo", "--broker", &unauthorized]).expect(3);
     assert!(!output.all().contains(&node::token_of("stranger")), "{}", output.all());
@@ -32,25 +32,22 @@ fn wrong_protocol_and_closed_ports_name_the_endpoint_to_check() {
     };
     for scheme in ["pulsar", "pulsar+ssl"] {
         for other in [&http, &closing] {
-            assert_advice(
-                &["demo", "--broker", &with_valid_admin(scheme, other)],
-                &[CHECK_BROKER, "advertisedAddress"],
-            );
+            assert_broker_advice(&with_valid_admin(scheme, other), &[CHECK_BROKER, "advertisedAddress"]);
         }
     }
     for other in [&http, &closing, &page] {
-        assert_advice(&["demo", "--broker", &url("pulsar", &address, &format!("http://{other}"))], &[ADMIN]);
+        assert_broker_advice(&url("pulsar", &address, &format!("http://{other}")), &[ADMIN]);
     }
     // TLS to plain-text ports.
-    assert_advice(&["demo", "--broker", &with_valid_admin("pulsar+ssl", &address)], &[CHECK_BROKER]);
-    assert_advice(&["demo", "--broker", &url("pulsar", &address, &format!("https://{admin}"))], &[ADMIN]);
+    assert_broker_advice(&with_valid_admin("pulsar+ssl", &address), &[CHECK_BROKER]);
+    assert_broker_advice(&url("pulsar", &address, &format!("https://{admin}")), &[ADMIN]);
     // Closed ports.
-    assert_advice(
-        &["demo", "--broker", &with_valid_admin("pulsar", "127.0.0.1:1,127.0.0.1:2")],
+    assert_broker_advice(
+        &with_valid_admin("pulsar", "127.0.0.1:1,127.0.0.1:2"),
         &["127.0.0.1:1,127.0.0.1:2", CHECK_BROKER],
     );
-    assert_advice(
-        &["demo", "--broker", &url("pulsar", &address, "http://127.0.0.1:1")],
+    assert_broker_advice(
+        &url("pulsar", &address, "http://127.0.0.1:1"),
         &["http://127.0.0.1:1", CHECK_RUNNING],
     );
 }
@@ -58,21 +55,16 @@ fn wrong_protocol_and_closed_ports_name_the_endpoint_to_check() {
 #[test]
 fn missing_namespace_is_named() {
     let url = format!("pulsar://{}/no/such?admin=http://{}", node::address(), node::admin());
-    assert_advice(&["demo", "--broker", &node::with_token(&url, &node::token())], &["no/such"]);
+    assert_broker_advice(&node::with_token(&url, &node::token()), &["no/such"]);
 }
 
 #[test]
 fn reserved_or_invalid_url_settings_are_refused_before_the_run() {
-    let home = Home::new();
-    for (url, expected) in [
+    assert_refused(&[
         ("pulsar://one,two?subscription=secret", "each run sets subscription itself"),
         ("pulsar://one,two?partitions=3&token=secret", "each run sets partitions itself"),
         ("pulsar://one,two?visibilty=secret", "\"visibilty\""),
         ("pulsar://u:secret@one,two", "neither user nor password"),
         ("pulsar://one,two/secret", "tenant and namespace"),
-    ] {
-        let output = home.run(&["demo", "--broker", url]).expect(2);
-        assert!(output.err.contains("--broker: ") && output.err.contains(expected), "{}", output.all());
-        assert!(!output.all().contains("secret"), "{}", output.all());
-    }
+    ]);
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use test_servers::services::mysql::Flavor;
 
-use crate::run::Home;
+use crate::run::{Home, Output};
 use crate::service::{Service, query};
 
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../aftercommit-sql/tests/compat");
@@ -50,12 +50,8 @@ impl Store {
     fn url(&self, home: &Home) -> String {
         match self {
             Self::Postgres(database) => database.url(),
-            Self::MySql(database) => {
-                let mut url = String::new();
-                database.run(|own| own.clone_into(&mut url));
-                url
-            }
-            Self::Sqlite => format!("sqlite:{}", home.path("store.db").display()),
+            Self::MySql(database) => database.url(),
+            Self::Sqlite => home.url("sqlite", "store.db"),
         }
     }
 }
@@ -98,7 +94,7 @@ impl Sample {
             }
         }
         let database = store.url(&home);
-        let dump = || fs::read_to_string(home.path(&format!("{}.sql", store.name()))).unwrap();
+        let dump = || home.read(&format!("{}.sql", store.name()));
         match store {
             Store::Postgres(_) => restore_postgres(&database, dump()),
             Store::MySql(_) => drop(query(&database, &dump())),
@@ -125,17 +121,9 @@ impl Sample {
         command
     }
 
-    /// Runs a command that must exit with this code, and returns its standard output.
-    fn run_expecting(&self, line: &str, code: i32) -> String {
-        let output = self.command(line).output().unwrap();
-        let printed = String::from_utf8(output.stdout).unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{line}\n{printed}\n{errors}");
-        printed
-    }
-
+    /// Returns the standard output of a command that must succeed.
     pub(super) fn run(&self, line: &str) -> String {
-        self.run_expecting(line, 0)
+        Output::of(&mut self.command(line)).expect(0).out
     }
 
     pub(super) fn json(&self, line: &str) -> Value {
@@ -149,8 +137,8 @@ impl Sample {
 
     /// The findings of a status that needs attention.
     pub(super) fn findings(&self) -> Vec<Value> {
-        let status: Value = serde_json::from_str(&self.run_expecting("status --json", 1)).unwrap();
-        status["findings"].as_array().unwrap().clone()
+        let status = Output::of(&mut self.command("status --json")).expect(1).json();
+        status.at("/findings").as_array().unwrap().clone()
     }
 
     /// The sorted ids of a consumer's stored messages in this state.
@@ -176,7 +164,7 @@ impl Sample {
     }
 
     pub(super) fn write(&self, file: &str, content: &str) {
-        fs::write(self.home.path(file), content).unwrap();
+        self.home.write(file, content);
     }
 
     /// Publishes the message `ACCOUNT-DIGIT`, whose handler appends the digit to the account's digits.

@@ -1,14 +1,13 @@
 //! `mirror check` against Debezium itself: what it accepts is copied exactly, and what it names makes the copy differ.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use serde_json::{Value, json};
 use test_servers::services::{connect, kafka, postgres};
 
 use crate::database::Database;
 use crate::mirror::{consume, count};
-use crate::run::{Home, Output, assert_prints};
+use crate::run::{Home, Output};
 use crate::service::{Service, eventually_within, query};
 
 /// An original's server with its connector, and a database for copies.
@@ -36,7 +35,7 @@ impl Site {
         let config = format!(
             "consumer = '{name}'\nconfirm_new_consumer = true\nsource = '{name}.public.{table}'\nmirror = '{table}'\n{settings}"
         );
-        fs::write(self.home.path("mirror.toml"), config).unwrap();
+        self.home.write("mirror.toml", config);
     }
 
     fn run(&self, arguments: &[&str]) -> Output {
@@ -56,7 +55,7 @@ impl Site {
             self.run(&["check", "--print", "connector"]).expect(0).out.parse().unwrap();
         self.sql("GRANT SELECT ON ALL TABLES IN SCHEMA public TO debezium; GRANT INSERT, UPDATE ON debezium_signal TO debezium");
         connector["config"].as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        fs::write(self.home.path("connector.json"), connector.to_string()).unwrap();
+        self.home.write("connector.json", connector.to_string());
         connector
     }
 
@@ -229,7 +228,7 @@ fn check_names_each_cause_beforehand_and_verify_finds_its_difference() {
         site.configure(table, table, "");
         let connector = site.set_up(&connector);
         site.sql(&setup.replace('$', table));
-        assert_prints(&site.check().expect(1), &[named]);
+        site.check().expect_prints(1, &[named]);
 
         let mut mirror = site.mirror(&connector, table);
         site.run(&["verify"]).expect(0);
@@ -270,12 +269,12 @@ fn late_start_and_missing_key_are_reported() {
         let config = format!(
             "consumer = 'late'\nconfirm_new_consumer = true\nsource = 'first.public.t'\nmirror = 't'\n{settings}"
         );
-        fs::write(site.home.path("mirror.toml"), config).unwrap();
+        site.home.write("mirror.toml", config);
         Service::spawn(&site.home, &mut consume(&site.home, &site.kafka.bootstrap(), &site.copy))
     };
     let mut mirror = start("");
     mirror.until_logged("started after the source's first event");
-    assert_prints(&site.run(&["verify", "--wait", "1s"]).expect(1), &["2 missing", "may have missed events"]);
+    site.run(&["verify", "--wait", "1s"]).expect_prints(1, &["2 missing", "may have missed events"]);
     query(&site.copy.url(), "INSERT INTO t VALUES (1), (2)");
     site.run(&["verify"]).expect(0);
     assert_eq!(status("late"), "nothing needs attention\n");

@@ -35,7 +35,7 @@ impl Replica {
         let config =
             example("mirror.toml").replace("products_copy", self.table).replace("${TOPIC}", &self.topic())
                 + settings;
-        std::fs::write(self.home.path("mirror.toml"), config).unwrap();
+        self.home.write("mirror.toml", config);
         (0..self.size).for_each(|_| self.add_instance());
     }
 

@@ -1,7 +1,6 @@
 //! The config files that `init` writes.
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use serde_json::{Value, json};
 
@@ -36,13 +35,13 @@ pub(super) fn run(trial: &mut Trial) {
                 cases.push(Case { body: event(row), literal, may_fail });
             }
         }
-        fs::write(job.home.path("sample.json"), event(sample).to_string()).unwrap();
+        job.home.write("sample.json", event(sample).to_string());
         let written =
             job.home.run(&["init", "--sample", "sample.json", "--table", "bound", "--database", &trial.url]);
         let written = written.expect(0).out;
         if is_debezium {
             let types = if may_fail { String::new() } else { types(&names) };
-            trial.write_config(&job, &(types + &written[written.find("\nmirror =").unwrap()..]));
+            job.configure_for(&trial.url, &(types + &written[written.find("\nmirror =").unwrap()..]));
         } else {
             trial.configure(&job, &format!("max_batch = 100{}", &written[written.find("\n[on.").unwrap()..]));
         }
@@ -63,8 +62,7 @@ fn types(names: &[String]) -> String {
 
 /// A refused value pauses a mirror, so `--try` finds those, and only the others are sent.
 fn mirror(job: &Job, lines: Vec<String>) -> BTreeMap<usize, String> {
-    fs::write(job.home.path("sample.json"), lines.join("\n")).unwrap();
-    let tried = job.home.run(&["consume", "--config", "c.toml", "--try", "sample.json"]);
+    let tried = job.try_samples(&lines.join("\n"));
     assert!(tried.out.contains("rolled back"), "{}", tried.all());
     let results = tried.out.split("sample.json:").skip(1).enumerate();
     let causes = BTreeMap::from_iter(
