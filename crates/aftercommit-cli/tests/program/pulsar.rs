@@ -7,7 +7,6 @@ use aftercommit_conformance::proxy::Proxy;
 
 use crate::dead_letters::{Fixture, scenario};
 use crate::frozen::proxy_to;
-use crate::run::Home;
 use crate::suite::{Broker, suite};
 
 struct Pulsar;
@@ -60,7 +59,7 @@ fn lab_authenticates_with_oauth() {
     std::fs::write(&file, r#"{"client_id": "lab", "client_secret": "hunter2"}"#).unwrap();
     let (url, path) = (node::plain_url(), file.path().display());
     let url = format!("{url}&oauth2_issuer={issuer}&oauth2_credentials={path}&oauth2_audience=orders");
-    let output = Home::new().run(&["demo", "--json", "--broker", &url]).expect(0);
+    let output = crate::run::Home::new().run(&["demo", "--json", "--broker", &url]).expect(0);
     crate::demo::check(&output, 1);
     assert!(!output.all().contains("hunter2") && !output.all().contains(&node::token()));
 }
