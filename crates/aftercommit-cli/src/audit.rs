@@ -17,7 +17,7 @@ use crate::args::AuditArgs;
 use crate::database::{Database, DatabaseLabel};
 use crate::inbox::error::failed;
 use crate::interrupt::{stoppable, unless_stopped};
-use crate::table::{aligned, or_dash, printable, to_the_second};
+use crate::table::{or_dash, print_table, printable, to_the_second};
 use crate::{exit, output};
 
 /// The name of the person who runs this program.
@@ -96,11 +96,9 @@ fn print(entries: &[AuditEntry], as_json: bool) {
     } else if entries.is_empty() {
         output::err("no recorded changes");
     } else {
-        aligned(
+        print_table(
             ["NUMBER", "STARTED", "OPERATOR", "FROM", "STATUS", "CHANGED", "CHANGE"],
             entries.iter().map(row),
-        )
-        .iter()
-        .for_each(output::out);
+        );
     }
 }

@@ -65,7 +65,6 @@ pub(crate) struct Config {
     pub(crate) mapping: Mapping,
     /// Set if routes post their messages. The file then has neither statements nor mirrors.
     pub(crate) posting: Option<Posting>,
-    pub(crate) has_relay: bool,
     /// `None` if the file lacks the key.
     relay: Option<RelayTable>,
     pub(crate) ordered_keyless: bool,

@@ -10,8 +10,10 @@ mod postgres;
 mod sqlite;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::Broker;
 use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
@@ -173,9 +175,16 @@ fn require_file(path: &Path) -> Result<(), CommandError> {
     Err(CommandError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
 }
 
+/// Connects to a broker for a command that must not create a queue file.
+pub(crate) async fn connect_to_broker(url: &str) -> Result<Arc<dyn Broker>, CommandError> {
+    #[cfg(feature = "sqlqueue")]
+    require_queue_file(url).await?;
+    aftercommit::connect(url).await.map_err(CommandError::context("failed to connect to the broker"))
+}
+
 /// Connecting would create a queue in a file whose name is mistyped, or that belongs to another application.
 #[cfg(feature = "sqlqueue")]
-pub(crate) async fn require_queue_file(url: &str) -> Result<(), CommandError> {
+async fn require_queue_file(url: &str) -> Result<(), CommandError> {
     use aftercommit::sqlqueue::{Config, SqlQueue};
     if !url.starts_with("sqlqueue:") {
         return Ok(());
@@ -189,9 +198,4 @@ pub(crate) async fn require_queue_file(url: &str) -> Result<(), CommandError> {
         format!("file {} is not a queue file", config.path().display()),
         "check the path in the URL",
     ))
-}
-
-#[cfg(not(feature = "sqlqueue"))]
-pub(crate) async fn require_queue_file(_: &str) -> Result<(), CommandError> {
-    Ok(())
 }

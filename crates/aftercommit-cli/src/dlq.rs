@@ -13,8 +13,6 @@ mod target;
 mod transfer;
 mod unread;
 
-use std::time::Duration;
-
 use aftercommit::core::{BrokerError, StoreError};
 use aftercommit::inbox::dead_letters::DeadLetterError;
 use aftercommit::inbox::driver::admin::Role;
@@ -27,7 +25,6 @@ use crate::interrupt::stoppable;
 
 const ON_INTERRUPT: &str = "finishing the current dead letters";
 const NOT_FOUND: &str = "dead letter not found";
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CommandError> {
     // Safe to abort at any point: at worst, a dead letter that was already replayed or imported remains queued.

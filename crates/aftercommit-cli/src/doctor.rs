@@ -17,7 +17,7 @@ use self::report::{Area, Report};
 use crate::args::{DoctorArgs, StoreArgs, format_duration};
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
-use crate::database::require_queue_file;
+use crate::database::connect_to_broker;
 use crate::interrupt::{stoppable, unless_stopped};
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -238,9 +238,7 @@ async fn check_broker(
     mut subscriptions: Vec<Subscription>,
     derives_retention: bool,
 ) -> Result<Vec<Finding>, CommandError> {
-    require_queue_file(url).await?;
-    let broker =
-        aftercommit::connect(url).await.map_err(CommandError::context("failed to connect to the broker"))?;
+    let broker = connect_to_broker(url).await?;
     if subscriptions.is_empty() {
         let what = "the broker accepts connections, but no consumer was named, so a limit that drops messages would not be noticed";
         return Ok(vec![Finding::unchecked(

@@ -1,7 +1,5 @@
 //! Prints messages safely: control characters are escaped and bodies are truncated.
 
-use std::fmt::Write as _;
-
 use aftercommit::Message;
 use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
 use aftercommit::core::{HeaderValue, Headers};
@@ -92,11 +90,7 @@ struct Preview {
 
 fn preview(body: &[u8]) -> Preview {
     let Ok(all) = std::str::from_utf8(body) else {
-        let text = body.iter().take(MAX_HEX_BYTES).fold(String::new(), |mut text, byte| {
-            // Writing to a String does not fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        });
+        let text = hex::encode(&body[..body.len().min(MAX_HEX_BYTES)]);
         return Preview { text, form: "hex", is_truncated: body.len() > MAX_HEX_BYTES };
     };
     let part = &all[..all.floor_char_boundary(MAX_TEXT_BYTES)];

@@ -4,10 +4,13 @@
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use aftercommit::core::driver::is_terminal_control;
 use aftercommit_diagnostics::command;
 use parking_lot::Mutex;
+
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
@@ -68,6 +71,25 @@ pub(crate) fn warn(text: impl Display) {
         command::warn(text);
     } else {
         err(text);
+    }
+}
+
+/// Prints a command's totals to stderr, at most once in each [`PROGRESS_INTERVAL`].
+pub(crate) struct Progress {
+    printed_at: Mutex<Instant>,
+}
+
+impl Progress {
+    pub(crate) fn new() -> Self {
+        Self { printed_at: Mutex::new(Instant::now()) }
+    }
+
+    pub(crate) fn report(&self, totals: impl FnOnce() -> String) {
+        let mut printed_at = self.printed_at.lock();
+        if printed_at.elapsed() >= PROGRESS_INTERVAL {
+            err(format!("{} so far", totals()));
+            *printed_at = Instant::now();
+        }
     }
 }
 

@@ -7,7 +7,6 @@ mod template;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use aftercommit::core::PublishError;
 use aftercommit::core::driver::inert;
@@ -25,13 +24,13 @@ use self::template::Template;
 use crate::args::PublishArgs;
 use crate::config::{Config, broker_url, missing_url};
 use crate::interrupt::{stoppable, unless_stopped};
+use crate::table::counted;
 use crate::{exit, output};
 
 const ON_INTERRUPT: &str = "waiting for the confirmations of the messages in flight";
 const NOTHING_PUBLISHED: &str = "nothing was published";
 const MAX_IN_FLIGHT: usize = 200;
 const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A message and its line number, or why the input ends early.
 type Item = Result<(u64, Message), CommandError>;
@@ -56,8 +55,7 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CommandError> {
             check.await.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
         }
         let (published, ended) = send(items, &*publisher, &to, stop).await;
-        let plural = if published == 1 { "" } else { "s" };
-        let summary = format!("published {published} message{plural}, confirmed by the broker");
+        let summary = format!("published {}, confirmed by the broker", counted(published, "message"));
         match ended {
             Ok(()) if args.json => output::out(serde_json::json!({ "published": published })),
             Ok(()) => output::out(summary),
@@ -113,11 +111,14 @@ async fn validate(
     mut items: mpsc::Receiver<Item>,
     stop: &CancellationToken,
 ) -> Result<Largest, CommandError> {
-    let (mut progress, mut largest) = (Progress::new("checked"), Largest::default());
+    let progress = output::Progress::new();
+    let mut largest = Largest::default();
+    let mut checked = 0_u64;
     while let Some(item) = stop.run_until_cancelled(items.recv()).await.ok_or(CommandError::Interrupted)? {
         let (number, message) = item.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
         largest.record(number, &message);
-        progress.advance();
+        checked += 1;
+        progress.report(|| format!("checked {checked} messages"));
     }
     Ok(largest)
 }
@@ -131,7 +132,8 @@ async fn send(
     stop: &CancellationToken,
 ) -> (u64, Result<(), CommandError>) {
     let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
-    let mut progress = Progress::new("published");
+    let progress = output::Progress::new();
+    let mut published = 0;
     let (mut input_ended, mut first_failure) = (None, None);
     loop {
         let is_open = input_ended.is_none() && first_failure.is_none();
@@ -150,11 +152,14 @@ async fn send(
             Some((number, size, result)) = in_flight.next() => {
                 bytes -= size;
                 match result {
-                    Ok(_) => progress.advance(),
+                    Ok(_) => {
+                        published += 1;
+                        progress.report(|| format!("published {published} messages"));
+                    }
                     Err(error) => drop(first_failure.get_or_insert_with(|| not_confirmed(number, &error))),
                 }
             }
-            else => return (progress.count, first_failure.map(Err).or(input_ended).unwrap_or(Ok(()))),
+            else => return (published, first_failure.map(Err).or(input_ended).unwrap_or(Ok(()))),
         }
     }
 }
@@ -173,25 +178,4 @@ fn not_confirmed(line: u64, error: &PublishError) -> CommandError {
             "{fix}; the lines before it are confirmed, and some after it may be. Consumers skip an id that is published again"
         ),
     )
-}
-
-/// Counts messages, and prints the count every few seconds.
-struct Progress {
-    verb: &'static str,
-    count: u64,
-    printed_at: Instant,
-}
-
-impl Progress {
-    fn new(verb: &'static str) -> Self {
-        Self { verb, count: 0, printed_at: Instant::now() }
-    }
-
-    fn advance(&mut self) {
-        self.count += 1;
-        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
-            output::err(format!("{} {} messages so far", self.verb, self.count));
-            self.printed_at = Instant::now();
-        }
-    }
 }

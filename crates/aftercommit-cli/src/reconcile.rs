@@ -6,8 +6,6 @@ mod keys;
 mod outbox;
 mod report;
 
-use std::time::Duration;
-
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
 
@@ -16,8 +14,6 @@ use crate::interrupt::stoppable;
 use crate::output;
 use compare::{Findings, compare};
 use keys::KeyQuery;
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(mut args: ReconcileArgs) -> Result<u8, CommandError> {
     let urls = args.resolve()?;
@@ -38,7 +34,7 @@ async fn reconcile(args: &ReconcileArgs, [first, second]: [String; 2]) -> Result
         let read = [left.count(), right.count()];
         let progress = async {
             loop {
-                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                tokio::time::sleep(output::PROGRESS_INTERVAL).await;
                 let [first, second] = read.each_ref().map(|count| count.get());
                 output::err(format!(
                     "read {first} keys from the first database and {second} from the second so far"

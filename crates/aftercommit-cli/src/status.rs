@@ -16,7 +16,7 @@ use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel};
 use crate::inbox::error::failed;
 use crate::interrupt::{stoppable, unless_stopped};
-use crate::table::to_the_second;
+use crate::table::{counted, to_the_second};
 use crate::{audit, exit, output};
 
 pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
@@ -150,7 +150,7 @@ async fn forget_relays(admin: &Admin, as_json: bool, stop: &CancellationToken) -
     if as_json {
         output::out(json!({ "forgotten": count }));
     } else {
-        output::out(format!("forgot {count} relay{}", if count == 1 { "" } else { "s" }));
+        output::out(format!("forgot {}", counted(count, "relay")));
     }
     Ok(exit::OK)
 }

@@ -1,9 +1,18 @@
 //! Formats text tables and their cells.
 
+use std::fmt::Display;
+
 use aftercommit::core::driver::dead_letter::{MAX_ERROR, readable};
 pub(crate) use aftercommit_diagnostics::command::MAX_CELL;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+use crate::output;
+
+/// Prints an [`aligned`] table to stdout.
+pub(crate) fn print_table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    aligned(head, rows).iter().for_each(output::out);
+}
 
 /// Returns the header and the rows as aligned lines.
 pub(crate) fn aligned<const N: usize>(
@@ -18,6 +27,11 @@ pub(crate) fn aligned<const N: usize>(
         cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect()
+}
+
+/// Formats a number with its noun, such as `1 row` or `2 rows`.
+pub(crate) fn counted<N: Copy + Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 
 pub(crate) fn or_dash(text: Option<String>) -> String {

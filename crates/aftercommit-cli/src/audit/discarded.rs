@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::args::AuditArgs;
 use crate::inbox::error::failed;
-use crate::table::{aligned, or_dash, printable};
+use crate::table::{or_dash, print_table, printable};
 use crate::{exit, output};
 
 pub(super) async fn list(
@@ -57,7 +57,7 @@ fn print(AuditEntry { id, change, progress, .. }: &AuditEntry, messages: &[Disca
     let row = |it: &Discarded| {
         [&it.message_id, &it.consumer, &it.origin].map(|text| or_dash(text.as_deref().map(printable)))
     };
-    aligned(["ID", "CONSUMER", "ORIGIN"], messages.iter().map(row)).iter().for_each(output::out);
+    print_table(["ID", "CONSUMER", "ORIGIN"], messages.iter().map(row));
     if progress.status != Status::Done {
         output::err("the change has not run to its end, so the last of its messages may still exist");
     }

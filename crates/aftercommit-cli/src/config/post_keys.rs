@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_diagnostics::command::CommandError;
 
-use super::posting::{Posting, Target, Template};
+use super::posting::{Posting, Target};
 use super::table::{Entry, flag};
 use crate::args::parse_duration;
 
@@ -52,23 +52,19 @@ fn target(route: &Entry<'_>, common: &Keys<'_>) -> Result<Option<Target>, Comman
         return Err(entry.at.error("expected at least one secret; to send no signature, remove it"));
     }
     let headers = headers.map(Entry::entries).transpose()?.unwrap_or_default();
-    let header = |entry: &Entry<'_>| Ok((entry.name.to_owned(), template(entry)?));
+    let header = |entry: &Entry<'_>| Ok((entry.name.to_owned(), entry.template()?));
     Ok(Some(Target {
-        url: template(url)?,
+        url: url.template()?,
         timeout: timeout
             .map(|entry| entry.parse(parse_duration).map(|time| (time, entry.at.clone())))
             .transpose()?,
         secrets: secret
             .into_iter()
             .flat_map(Entry::items)
-            .map(|item| template(&item))
+            .map(|item| item.template())
             .collect::<Result<_, _>>()?,
         headers: headers.iter().map(header).collect::<Result<_, CommandError>>()?,
     }))
-}
-
-fn template(entry: &Entry<'_>) -> Result<Template, CommandError> {
-    Ok((entry.text()?.to_owned().into(), entry.at.clone()))
 }
 
 #[cfg(all(test, feature = "http"))]

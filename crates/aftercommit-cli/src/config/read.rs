@@ -11,7 +11,7 @@ use aftercommit_statements::{Location, Mapping, Route};
 
 use super::mirror::{MIRROR_KEYS, refuse_unused};
 use super::post_keys::{ENDPOINT_KEYS, posting};
-use super::posting::{DEFAULT_LANES, Template};
+use super::posting::DEFAULT_LANES;
 use super::relay::relay;
 use super::routes::routes;
 use super::sources::sources;
@@ -115,17 +115,16 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     let relay = root.read("relay", relay)?;
     Ok(Config {
         file: name.to_owned(),
-        broker: root.read("broker", url)?,
-        previous_broker: root.read("previous_broker", url)?,
-        database: root.read("database", url)?,
+        broker: root.read("broker", Entry::template)?,
+        previous_broker: root.read("previous_broker", Entry::template)?,
+        database: root.read("database", Entry::template)?,
         schema: root.read("schema", schema)?,
-        schema_registry: root.read("schema_registry", url)?,
+        schema_registry: root.read("schema_registry", Entry::template)?,
         subscriptions: subscriptions.collect(),
         failures_at: root.get("failures").map(|entry| entry.at),
         mirrors,
         mapping,
         posting,
-        has_relay: relay.as_ref().is_some_and(|relay| relay.is_enabled),
         relay,
         ordered_keyless: root.flag("ordered_keyless", orders_keyless)?,
         retention: root.read("retention", |entry| retention_age(entry, &common))?,
@@ -322,8 +321,4 @@ fn mapping(root: &Root<'_>, routes: Vec<Route>, mode: Mode) -> Result<Mapping, C
         mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
     }
     Ok(mapping)
-}
-
-fn url(entry: &Entry<'_>) -> Result<Template, CommandError> {
-    Ok((entry.text()?.to_owned().into(), entry.at.clone()))
 }

@@ -116,7 +116,6 @@ mod tests {
             --only-destination orders --order partition --order metrics=none";
         let Command::Relay(args) = Args::parse_from(line.split(' ')).command else { panic!("not a relay") };
         let config = parse(table).unwrap();
-        assert!(config.has_relay);
         assert_eq!(format!("{:?}", config.relay_settings().unwrap()), format!("{:?}", args.settings));
     }
 

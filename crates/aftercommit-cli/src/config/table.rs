@@ -7,6 +7,8 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Location, invisible};
 use toml::de::{DeTable, DeValue};
 
+use super::posting::Template;
+
 /// The file's name and text.
 #[derive(Clone, Copy)]
 pub(super) struct File<'a> {
@@ -118,6 +120,11 @@ impl<'a> Entry<'a> {
 
     pub(super) fn text(&self) -> Result<&'a str, CommandError> {
         self.value.as_str().ok_or_else(|| self.expected("a string in quotes"))
+    }
+
+    /// A string that may name variables and contain secrets.
+    pub(super) fn template(&self) -> Result<Template, CommandError> {
+        Ok((self.text()?.to_owned().into(), self.at.clone()))
     }
 
     /// Where a string's content starts: TOML drops a newline that follows the opening quotes.

@@ -17,7 +17,7 @@ use crate::args::SampleArgs;
 use crate::config::Config;
 use crate::database::{Database, with_store};
 use crate::samples::{self, Sample};
-use crate::table::MAX_CELL;
+use crate::table::{MAX_CELL, counted};
 use crate::{exit, output};
 
 /// A sample that has an id and a route.
@@ -44,8 +44,7 @@ impl Tally {
     /// Returns the exit code. `effect` says what remains of them.
     pub(super) fn report(&self, effect: &str) -> u8 {
         let Self { samples, failures } = *self;
-        let plural = if samples == 1 { "" } else { "s" };
-        output::out(format!("tried {samples} sample{plural}, {failures} failed; {effect}"));
+        output::out(format!("tried {}, {failures} failed; {effect}", counted(samples, "sample")));
         if failures == 0 { exit::OK } else { exit::FAILED }
     }
 }
@@ -118,11 +117,7 @@ pub(super) async fn try_samples(
 }
 
 fn print_rows(statement: &Statement, rows: u64) {
-    let rows = match rows {
-        _ if statement.is_call() => "called".to_owned(),
-        1 => "1 row".to_owned(),
-        _ => format!("{rows} rows"),
-    };
+    let rows = if statement.is_call() { "called".to_owned() } else { counted(rows, "row") };
     output::out(format!("  {} at line {}: {rows}", statement.keyword(), statement.at.line));
 }
 

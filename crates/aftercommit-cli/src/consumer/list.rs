@@ -9,7 +9,7 @@ use aftercommit_diagnostics::command::CommandError;
 use serde_json::{Value, json};
 
 use crate::inbox::error::failed;
-use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
+use crate::table::{MAX_CELL, at, or_dash, print_table, printable, to_the_second};
 use crate::{exit, output};
 
 const HEAD: [&str; 7] = ["CONSUMER", "SOURCE", "INSTANCE", "STATE", "LAG", "ERROR AT", "LAST ERROR"];
@@ -32,7 +32,7 @@ pub(super) async fn run(
     if instances.is_empty() {
         output::err("no running instances");
     } else {
-        aligned(HEAD, instances.iter().map(row)).iter().for_each(output::out);
+        print_table(HEAD, instances.iter().map(row));
     }
     for Pause { consumer, reason, since, .. } in &pauses {
         let reason = if reason.is_empty() { "no reason was given" } else { reason };

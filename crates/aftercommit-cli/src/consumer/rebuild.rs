@@ -1,6 +1,6 @@
 //! `consumer rebuild`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use aftercommit::admin::driver::{RebuildError, RebuildProgress};
 use aftercommit::admin::{Admin, Operation, Rebuild};
@@ -12,11 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::RebuildArgs;
 use crate::config::{broker_url, missing_url};
-use crate::database::require_queue_file;
+use crate::database::connect_to_broker;
+use crate::output::PROGRESS_INTERVAL;
 use crate::table::printable;
 use crate::{audit, exit, output};
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(
     args: &RebuildArgs,
@@ -25,9 +24,7 @@ pub(super) async fn run(
 ) -> Result<u8, CommandError> {
     let config = args.target.connection.load()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
-    require_queue_file(&url).await?;
-    let broker =
-        aftercommit::connect(&url).await.map_err(CommandError::context("failed to connect to the broker"))?;
+    let broker = connect_to_broker(&url).await?;
     let mut rebuild = Rebuild::new(consumer.clone(), args.table.clone());
     rebuild.timeout = args.wait;
     let name = printable(consumer.as_str());

@@ -1,4 +1,4 @@
-//! What the commands need from a database beyond its store. `consume` has its own trait, `Dialect`.
+//! What the commands need from a database beyond its store.
 
 use aftercommit::core::StoreError;
 use aftercommit::sql::sqlx;

@@ -1,7 +1,5 @@
 //! Reports the progress and result of `dlq replay` and `dlq discard`.
 
-use std::time::Instant;
-
 use aftercommit::admin::driver::UnreadSource;
 use aftercommit::inbox::dead_letters::{DeadLetter, IfHandled, Outcome};
 use aftercommit::inbox::driver::dead_letters::{End, Objection, Summary};
@@ -11,7 +9,7 @@ use serde_json::{Value, json};
 use super::end::{self, Scan};
 use super::order::Order;
 use super::target::Target;
-use super::{PROGRESS_INTERVAL, failed, unread};
+use super::{failed, unread};
 use crate::args::ActionArgs;
 use crate::{exit, output};
 
@@ -40,7 +38,7 @@ pub(super) struct Report<'a> {
     /// For `--json`: the dead letters that remain and, in a dry run, those that would be removed. At most 65,535.
     letters: Vec<Value>,
     has_stopped: bool,
-    last_progress: Instant,
+    progress: output::Progress,
     pub(super) order: Order,
     pub(super) unread: Vec<UnreadSource>,
     /// Whether a selected message is from one of those sources.
@@ -55,7 +53,7 @@ impl<'a> Report<'a> {
             action,
             letters: Vec::new(),
             has_stopped: false,
-            last_progress: Instant::now(),
+            progress: output::Progress::new(),
             order: Order::default(),
             unread: Vec::new(),
             selects_unread: false,
@@ -82,10 +80,7 @@ impl<'a> Report<'a> {
             _ if std::mem::replace(&mut self.has_stopped, true) => {}
             _ => self.line(letter, json!({ "error": "the run stopped at this dead letter" }), "stopped at"),
         }
-        if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
-            self.last_progress = Instant::now();
-            output::err(format!("{} so far", self.totals(summary)));
-        }
+        self.progress.report(|| self.totals(summary));
     }
 
     fn replayed(&mut self, letter: &DeadLetter) {

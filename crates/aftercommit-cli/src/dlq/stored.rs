@@ -1,7 +1,5 @@
 //! `dlq dead-letter` and `dlq move`.
 
-use std::time::Instant;
-
 use aftercommit::Subscription;
 use aftercommit::admin::Operation;
 use aftercommit::core::{Fault, StoreError};
@@ -12,11 +10,12 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::action::select;
-use super::target::{LABEL, Target};
-use super::{PROGRESS_INTERVAL, RETRY_ADVICE, store_failed, unread};
+use super::target::Target;
+use super::{RETRY_ADVICE, store_failed, unread};
 use crate::args::{DeadLetterArgs, MoveArgs};
 use crate::consumer::known;
 use crate::database::{Database, Purpose};
+use crate::inbox::error::LABEL;
 use crate::interrupt::unless_stopped;
 use crate::{audit, exit, output};
 
@@ -62,7 +61,7 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
             "--source and --to are the same; pass the new source as --to".to_owned(),
         ));
     }
-    let open = Database::open_for(Purpose::Operator, &url, &store, LABEL);
+    let open = Database::open(&url, &store, LABEL);
     let database = unless_stopped(stop, "the database", open).await?;
     let code = async {
         let admin =
@@ -91,20 +90,17 @@ struct Total {
     verb: &'static str,
     json_key: Option<&'static str>,
     count: u64,
-    reported_at: Instant,
+    progress: output::Progress,
 }
 
 impl Total {
     fn new(verb: &'static str, json_key: &'static str, is_json: bool) -> Self {
-        Self { verb, json_key: is_json.then_some(json_key), count: 0, reported_at: Instant::now() }
+        Self { verb, json_key: is_json.then_some(json_key), count: 0, progress: output::Progress::new() }
     }
 
     fn set(&mut self, count: u64) {
         self.count = count;
-        if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
-            self.reported_at = Instant::now();
-            output::err(format!("{} {count} so far", self.verb));
-        }
+        self.progress.report(|| format!("{} {count}", self.verb));
     }
 
     /// Prints the result, and returns the exit code. `missing` is the error if nothing was changed.

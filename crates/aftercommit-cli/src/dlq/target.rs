@@ -14,11 +14,10 @@ use tokio_util::sync::CancellationToken;
 use crate::args::SelectionArgs;
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
-use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
+use crate::database::{Database, Purpose, connect_to_broker};
+use crate::inbox::error::LABEL;
 use crate::interrupt::unless_stopped;
-
-pub(super) const LABEL: DatabaseLabel =
-    DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
+use crate::table::counted;
 
 pub(super) struct Target<'a> {
     pub(super) args: &'a SelectionArgs,
@@ -178,11 +177,8 @@ impl<'a> Target<'a> {
         }
         // An empty policy, because dead letters need no retry tiers.
         let subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
-        let connect = async {
-            require_queue_file(&url).await?;
-            aftercommit::connect(&url).await.map_err(CommandError::context("failed to connect to the broker"))
-        };
-        Ok(DeadLetters::new(self.wait_for_broker(connect).await?, subscription)
+        let broker = self.wait_for_broker(connect_to_broker(&url)).await?;
+        Ok(DeadLetters::new(broker, subscription)
             .idle_timeout(self.args.wait)
             .max_skipped(self.args.max_skipped))
     }
@@ -193,10 +189,6 @@ impl<'a> Target<'a> {
             State::Dead => "dead letter".to_owned(),
             state => format!("{} message", state.as_str()),
         };
-        match count {
-            0 => format!("no {noun}s"),
-            1 => format!("1 {noun}"),
-            _ => format!("{count} {noun}s"),
-        }
+        if count == 0 { format!("no {noun}s") } else { counted(count, &noun) }
     }
 }

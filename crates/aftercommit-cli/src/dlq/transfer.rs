@@ -1,8 +1,7 @@
 //! `dlq export` and `dlq import`.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::pin::pin;
-use std::time::Instant;
 
 use aftercommit::admin::Operation;
 use aftercommit::inbox::driver::dead_letters::{Detail, End, Imported};
@@ -13,7 +12,7 @@ use serde_json::json;
 use super::end::{Scan, missing};
 use super::inspect::browse;
 use super::target::Target;
-use super::{PROGRESS_INTERVAL, failed, store_failed};
+use super::{failed, store_failed};
 use crate::args::TransferArgs;
 use crate::database::Purpose;
 use crate::{audit, exit, output};
@@ -51,25 +50,20 @@ pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u
         let what = "this consumer keeps its failures at the broker, and would not handle imported ones; set failures = \"database\" in its config file first";
         return Err(CommandError::Usage(what.to_owned()));
     }
-    let (latest, reported_at) = (RefCell::new(Imported::default()), Cell::new(Instant::now()));
-    let progress = |totals: &Imported| {
-        latest.replace(totals.clone());
-        if reported_at.get().elapsed() >= PROGRESS_INTERVAL {
-            reported_at.set(Instant::now());
-            output::err(format!("imported {} so far", totals.imported));
-        }
-    };
+    let latest = RefCell::new(Imported::default());
+    let progress = output::Progress::new();
     // As for a consumer, an acknowledgement follows each commit.
     let imported = target.with_admin(Purpose::Service, async |admin| {
         let (letters, filter) = (target.open_broker().await?, args.filter());
         let recording =
             audit::record(&admin, &Operation::Import(&target.query(filter.clone())), false, target.stop)
                 .await?;
-        let progress = |totals: &Imported| {
+        let on_batch = |totals: &Imported| {
             recording.set_changed(totals.imported);
-            progress(totals);
+            latest.replace(totals.clone());
+            progress.report(|| format!("imported {}", totals.imported));
         };
-        Ok(recording.run(admin.failures().import(&letters, &filter, target.stop, progress)).await)
+        Ok(recording.run(admin.failures().import(&letters, &filter, target.stop, on_batch)).await)
     });
     Ok(match imported.await? {
         Ok(totals) => report(target, &totals, totals.end.is_none().then_some(&CommandError::Interrupted)),

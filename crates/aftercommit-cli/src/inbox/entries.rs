@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::read;
 use crate::args::inbox::ListArgs;
-use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
+use crate::table::{MAX_CELL, at, counted, or_dash, print_table, printable, to_the_second};
 use crate::{exit, output};
 
 pub(super) async fn list(
@@ -43,11 +43,10 @@ pub(super) async fn list(
     };
     if !entries.is_empty() {
         let head = ["CONSUMER", "ID", "STATE", "SINCE", "FAILURES", "LAST ERROR"];
-        aligned(head, entries.iter().map(row)).iter().for_each(output::out);
+        print_table(head, entries.iter().map(row));
     }
-    let plural = if entries.len() == 1 { "" } else { "s" };
     let more = if is_truncated { "; there are more (--limit)" } else { "" };
-    output::err(format!("{} message{plural}{more}", entries.len()));
+    output::err(format!("{}{more}", counted(entries.len(), "message")));
     Ok(exit::OK)
 }
 

@@ -1,7 +1,5 @@
 //! `inbox prune`.
 
-use std::time::{Duration, Instant};
-
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::driver::admin::Summary;
@@ -18,8 +16,6 @@ use crate::args::format_duration;
 use crate::args::inbox::PruneArgs;
 use crate::table::{at, or_dash, printable, to_the_second};
 use crate::{audit, exit, output};
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(
     args: &PruneArgs,
@@ -69,18 +65,15 @@ impl Job<'_> {
         let recording =
             audit::record(admin, &Operation::Prune(&self.summary.consumer, cutoff), prune.dry_run, stop)
                 .await?;
-        let mut last_progress = Instant::now();
-        let progress = |pruned: Pruned| {
+        let progress = output::Progress::new();
+        let on_batch = |pruned: Pruned| {
             recording.set_changed(pruned.records);
             self.pruned = pruned;
-            if last_progress.elapsed() >= PROGRESS_INTERVAL {
-                last_progress = Instant::now();
-                output::err(format!("{} so far", self.counted()));
-            }
+            progress.report(|| self.counted());
         };
         let run = async {
             prune
-                .run(admin.inbox(), stop, progress)
+                .run(admin.inbox(), stop, on_batch)
                 .await
                 .inspect(|pruned| recording.set_changed(pruned.records))
         };

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::read;
 use crate::args::inbox::RecordsArgs;
 use crate::args::{format_age, format_duration};
-use crate::table::{aligned, at, or_dash, printable, to_the_second};
+use crate::table::{at, or_dash, print_table, printable, to_the_second};
 use crate::{exit, output};
 
 const HEAD: [&str; 9] = [
@@ -36,7 +36,7 @@ pub(super) async fn run(
     } else if summaries.is_empty() {
         output::err("no inbox records");
     } else {
-        aligned(HEAD, summaries.iter().map(row)).iter().for_each(output::out);
+        print_table(HEAD, summaries.iter().map(row));
         print_sources(&summaries);
     }
     Ok(exit::OK)
@@ -52,9 +52,7 @@ fn print_sources(summaries: &[Summary]) {
     }));
     if !rows.is_empty() {
         output::out("");
-        aligned(["CONSUMER", "SOURCE", "BROKER", "STATE", "CONSUMED THROUGH"], rows.into_iter())
-            .iter()
-            .for_each(output::out);
+        print_table(["CONSUMER", "SOURCE", "BROKER", "STATE", "CONSUMED THROUGH"], rows.into_iter());
     }
 }
 

@@ -10,7 +10,7 @@ use super::scheduled::{Found, find};
 use super::{NOT_FOUND, failed, format, unless_stopped};
 use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
-use crate::table::aligned;
+use crate::table::{counted, print_table};
 use crate::{exit, message, output, shell};
 
 pub(super) async fn list(
@@ -72,8 +72,7 @@ fn summary(events: usize, is_partial: bool, filter: &OutboxFilter) -> String {
         0 if is_partial => "0 events".to_owned(),
         0 if *filter == OutboxFilter::default() => "no unpublished events".to_owned(),
         0 => "no matching events".to_owned(),
-        1 => "1 event".to_owned(),
-        more => format!("{more} events"),
+        _ => counted(events, "event"),
     }
 }
 
@@ -137,7 +136,7 @@ pub(super) async fn stats(
         ]
     };
     let rows = groups.iter().map(|it| row(it, false)).chain(scheduled.iter().map(|it| row(it, true)));
-    aligned(head, rows).iter().for_each(output::out);
+    print_table(head, rows);
     if groups.iter().any(|group| group.status == Status::Failed) {
         let list = shell::outbox(&args.events.store, "list --status failed");
         output::err(format!("{list} shows the errors"));

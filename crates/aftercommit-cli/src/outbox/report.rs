@@ -1,7 +1,6 @@
 //! Reports the progress and result of `outbox retry`, `discard` and `cancel`.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
 
 use aftercommit::admin::driver::EventAction;
 use aftercommit::core::driver::dead_letter::{MAX_FIELD, readable};
@@ -12,8 +11,6 @@ use serde_json::{Value, json};
 use crate::args::outbox::ActionArgs;
 use crate::outbox::format;
 use crate::{exit, output, shell};
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 const PENDING_ADVICE: &str = "to retry events that are waiting for their next attempt, pass --pending";
 
@@ -27,22 +24,21 @@ pub(super) struct Report<'a> {
     unblocked: HashSet<String>,
     /// The earlier event that the last retried event waits for.
     waits_for: Option<String>,
-    last_progress: Instant,
+    progress: output::Progress,
     /// How many pending events match a discard of failed ones, if that is known.
     pub(super) skipped_pending: Option<u64>,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(args: &'a ActionArgs, action: EventAction) -> Self {
-        let (events, unblocked) = (Vec::new(), HashSet::new());
         Self {
             args,
             action,
             done: 0,
-            events,
-            unblocked,
+            events: Vec::new(),
+            unblocked: HashSet::new(),
             waits_for: None,
-            last_progress: Instant::now(),
+            progress: output::Progress::new(),
             skipped_pending: None,
         }
     }
@@ -67,10 +63,7 @@ impl<'a> Report<'a> {
         if self.args.dry_run || self.action != EventAction::Retry {
             self.record(entry);
         }
-        if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
-            self.last_progress = Instant::now();
-            output::err(format!("{} so far", self.summary()));
-        }
+        self.progress.report(|| self.summary());
     }
 
     fn record(&mut self, entry: &OutboxEntry) {
@@ -113,17 +106,15 @@ impl<'a> Report<'a> {
         };
         let is_at_limit = self.remaining() == 0;
         if self.args.events.json {
-            output::out(json!({
+            let totals = json!({
                 (self.verbs().0): self.done,
                 "dryRun": self.args.dry_run,
                 "events": self.events,
                 "aggregatesAhead": self.unblocked.len(),
                 "skippedPending": self.skipped_pending,
                 "end": is_at_limit.then_some("limit"),
-                "error": error.map(CommandError::to_string).or(skip_reason),
-                "remedy": error.and_then(CommandError::advice),
-                "exitCode": code,
-            }));
+            });
+            output::out(exit::with_result(totals, error, skip_reason.as_deref(), code));
         } else {
             output::out(self.summary());
             skip_reason.into_iter().chain(self.next_steps()).for_each(output::err);
