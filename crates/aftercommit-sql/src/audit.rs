@@ -83,7 +83,7 @@ pub(crate) async fn entries(
         filter.through.unwrap_or(i64::MAX),
         row_limit(limit),
     );
-    Ok(database.select("reading the audit log", &sql, &[]).await?.iter().map(decode).collect())
+    Ok(database.select("reading the audit log", &sql).await?.iter().map(decode).collect())
 }
 
 pub(crate) async fn add_discarded(
@@ -133,7 +133,7 @@ pub(crate) async fn discarded(
             [1, 2, 3].map(|column| row.text(column).map(str::to_owned));
         message
     };
-    Ok(database.select("reading the audit log", &sql, &[]).await?.iter().map(decode).collect())
+    Ok(database.select("reading the audit log", &sql).await?.iter().map(decode).collect())
 }
 
 fn decode(row: &Row) -> AuditEntry {

@@ -127,14 +127,14 @@ impl ConsumerControl for ControlTables {
         let sql = self.select_pauses(consumer);
         let rows = match consumer {
             Some(_) => queries::poll(&*self.0, CALL, sql, <[Row]>::is_empty).await?,
-            None => self.0.select(CALL, &sql, &[]).await?,
+            None => self.0.select(CALL, &sql).await?,
         };
         Ok(rows.iter().map(decode_pause).collect())
     }
 
     async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError> {
         let sql = self.select_instances(consumer);
-        let rows = self.0.select("listing instances", &sql, &[]).await?;
+        let rows = self.0.select("listing instances", &sql).await?;
         Ok(rows.iter().map(decode_instance).collect())
     }
 
@@ -201,7 +201,7 @@ impl ConsumerControl for ControlTables {
             text(source),
             clock.after(CLOCK_TOLERANCE)
         );
-        let rows = self.0.select("reading the last success", &sql, &[]).await?;
+        let rows = self.0.select("reading the last success", &sql).await?;
         Ok(rows.first().map(|row| Duration::from_micros(row.count(0))))
     }
 

@@ -70,7 +70,7 @@ async fn move_records(
 pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Deployment>, StoreError> {
     const CALL: &str = "reading the deployments";
     let sql = format!("{SELECT}; {SELECT_REPORTED}");
-    let mut records: Vec<Deployment> = database.select(CALL, &sql, &[]).await?.iter().map(decode).collect();
+    let mut records: Vec<Deployment> = database.select(CALL, &sql).await?.iter().map(decode).collect();
     // The sort is stable, so a source that has both keeps its record.
     records.sort_by(|a, b| key(a).cmp(&key(b)));
     records.dedup_by(|a, b| key(a) == key(b));
@@ -140,7 +140,7 @@ pub(crate) async fn is_rebuilding(
 ) -> Result<bool, StoreError> {
     let name = (database.dialect().text)(consumer.as_str());
     let sql = format!("SELECT 1 FROM {{rebuilds}} WHERE consumer_name = {name} LIMIT 1");
-    Ok(!database.select("looking for a rebuild", &sql, &[]).await?.is_empty())
+    Ok(!database.select("looking for a rebuild", &sql).await?.is_empty())
 }
 
 pub(crate) async fn ids_to_rebuild(
@@ -152,7 +152,7 @@ pub(crate) async fn ids_to_rebuild(
         "SELECT message_id FROM {{rebuilds}} WHERE {}",
         database.dialect().of_messages(consumer, ids)
     );
-    let rows = database.select("reading the ids to rebuild", &sql, &[]).await?;
+    let rows = database.select("reading the ids to rebuild", &sql).await?;
     Ok(rows.iter().map(|row| row.string(0)).collect())
 }
 
@@ -168,7 +168,7 @@ pub(crate) async fn delete_rebuilt_ids(
         "SELECT r.message_id FROM (SELECT message_id FROM {{rebuilds}} WHERE consumer_name = {name} ORDER BY 1 LIMIT {BATCH}) AS r \
          WHERE (SELECT 1 FROM {{messages}} AS m WHERE m.consumer_name = {name} AND m.message_id = r.message_id) = 1"
     );
-    let rows = database.select(CALL, &sql, &[]).await?;
+    let rows = database.select(CALL, &sql).await?;
     if !rows.is_empty() {
         let delete =
             dialect.delete_messages("{rebuilds}", consumer, rows.iter().filter_map(|row| row.text(0)));

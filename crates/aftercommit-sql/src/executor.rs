@@ -53,22 +53,22 @@ pub(crate) trait Database: Send + Sync {
     }
 
     /// As [`Executor::read`], on any connection.
-    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError>;
+    async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError>;
 
     /// As [`select`](Self::select), for one of the many small queries that read a table in batches.
     async fn select_batch(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        self.select(call, sql, &[]).await
+        self.select(call, sql).await
     }
 
     /// Runs a cheap query without the server-side timeouts and planner settings, where those need further statements. After an error,
     /// use [`select`](Self::select) until it succeeds: the server may still be running this one.
     async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        self.select(call, sql, &[]).await
+        self.select(call, sql).await
     }
 
     /// Runs one query that may read whole tables, with the planner's default settings. Its rows may have timestamp columns.
     async fn scan(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        self.select(call, sql, &[]).await
+        self.select(call, sql).await
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError>;
@@ -114,8 +114,7 @@ pub(crate) trait Executor: Send {
     fn dialect(&self) -> &'static Dialect;
 
     /// Runs a query outside a write transaction.
-    async fn read(&mut self, call: &'static str, sql: &str, values: &[Value])
-    -> Result<Vec<Row>, StoreError>;
+    async fn read(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError>;
 
     /// Runs SQL in a write transaction, which the first call begins. Each statement sees what was committed before it.
     async fn write(

@@ -107,7 +107,7 @@ pub(crate) async fn last_relay(db: &dyn Database) -> Result<Option<RelayHeartbea
 
 async fn relays(db: &dyn Database, selection: &str) -> Result<Vec<RelayHeartbeat>, StoreError> {
     let sql = format!("SELECT instance, conditions FROM {{relays}} {selection}");
-    let rows = db.select("listing the relays", &sql, &[]).await?;
+    let rows = db.select("listing the relays", &sql).await?;
     Ok(rows.iter().map(|row| conditions::decode_relay(row.string(0), &row.string(1))).collect())
 }
 

@@ -73,7 +73,7 @@ impl FailureStore for FailureTables {
         };
         let hint = self.hint(scope);
         if let Some(from) = hint.due.cursor() {
-            let pending = pending(&self.db.select(CALL, &sql(Some(from)), &[]).await?);
+            let pending = pending(&self.db.select(CALL, &sql(Some(from))).await?);
             // No earlier key could change this answer.
             if pending.next_due == Some(Duration::ZERO) {
                 return Ok(pending);
@@ -94,7 +94,7 @@ impl FailureStore for FailureTables {
             "SELECT key_id FROM {{failure_keys}} AS k WHERE {in_scope} AND aggregate_id IS NOT NULL AND owner IS NULL \
              AND due_at > {now} AND next_sequence - 1 <= {LAST_APPLIED} LIMIT 10000"
         );
-        let ready = key_ids(&self.db.select(CALL, &ready, &[]).await?);
+        let ready = key_ids(&self.db.select(CALL, &ready).await?);
         if ready.is_empty() {
             return Ok(false);
         }
@@ -136,7 +136,7 @@ impl FailureStore for FailureTables {
 
     async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError> {
         let sql = blockage::query(self.db.dialect(), &in_scope(self.db.dialect(), scope));
-        Ok(self.db.select("counting blocked messages", &sql, &[]).await?.first().map(blockage::decode))
+        Ok(self.db.select("counting blocked messages", &sql).await?.first().map(blockage::decode))
     }
 
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {

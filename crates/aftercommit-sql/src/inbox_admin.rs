@@ -177,7 +177,7 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
                 after("c.found")
             )
         };
-        let rows = db.select("listing the consumers", &sql, &[]).await?;
+        let rows = db.select("listing the consumers", &sql).await?;
         names.extend(rows.iter().filter_map(|row| row.text(0)).map(str::to_owned));
         if rows.last().and_then(|row| row.text(0)).is_none() {
             return Ok(names);
@@ -216,7 +216,7 @@ pub(crate) async fn retention_states(
         Some(summary)
     };
     let mut summaries =
-        with_sources(db, db.select(CALL, &sql, &[]).await?.iter().filter_map(state).collect()).await?;
+        with_sources(db, db.select(CALL, &sql).await?.iter().filter_map(state).collect()).await?;
     for summary in summaries.iter_mut().filter(|summary| !summary.reports_progress()) {
         let range = ["min(processed_at)", "max(processed_at)"].map(clock.micros_of).join(", ");
         // The concatenation selects a sequential scan.
@@ -224,7 +224,7 @@ pub(crate) async fn retention_states(
             "SELECT {range} FROM {{messages}} WHERE consumer_name || '' = {}",
             text(&summary.consumer)
         );
-        if let Some(row) = db.select(CALL, &sql, &[]).await?.first() {
+        if let Some(row) = db.select(CALL, &sql).await?.first() {
             summary.oldest = row.time(0);
             summary.newest = row.time(1);
         }

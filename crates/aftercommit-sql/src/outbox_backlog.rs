@@ -46,8 +46,8 @@ pub(crate) fn decode(rows: &[Row]) -> EventBacklog {
 
 /// Measures the outbox, with the scheduled events that are due but have not been moved.
 pub(crate) async fn read(db: &dyn Database) -> Result<Backlog, StoreError> {
-    let events = decode(&db.select("counting events", &of_events(db.dialect()), &[]).await?);
-    let due = match db.select("counting scheduled events", &of_scheduled(db.dialect()), &[]).await {
+    let events = decode(&db.select("counting events", &of_events(db.dialect())).await?);
+    let due = match db.select("counting scheduled events", &of_scheduled(db.dialect())).await {
         // A locked table must not hide the other events. The status reports it.
         Err(error) if error.fault() == Fault::Conflict => {
             tracing::warn!(error = %inert(chain(&error)), "the backlog omits the scheduled events that are due");

@@ -49,7 +49,7 @@ pub(crate) async fn now(outbox: &dyn OutboxExecutor) -> Result<OffsetDateTime, S
     const CALL: &str = "reading the database's clock";
     let clock = &outbox.database().dialect().clock;
     let sql = format!("SELECT {}", (clock.micros_of)(clock.now));
-    time(CALL, outbox.database().select(CALL, &sql, &[]).await?.first())
+    time(CALL, outbox.database().select(CALL, &sql).await?.first())
 }
 
 pub(crate) async fn read(
@@ -64,7 +64,7 @@ pub(crate) async fn read(
     );
     let record =
         |row: &Row| Ok(RouteRecord::new(time(CALL, Some(row))?, row.is_true(1), row.int(2).unwrap_or(0)));
-    outbox.database().select(CALL, &sql, &[]).await?.first().map(record).transpose()
+    outbox.database().select(CALL, &sql).await?.first().map(record).transpose()
 }
 
 pub(crate) async fn record_missing(
@@ -116,7 +116,7 @@ pub(crate) async fn revoke_claims(outbox: &dyn OutboxExecutor, grace: Duration) 
         dialect.using("by_due")
     );
     let mut claims = BTreeMap::<_, Vec<_>>::new();
-    for row in outbox.database().select(CALL, &sql, &[]).await? {
+    for row in outbox.database().select(CALL, &sql).await? {
         claims.entry(row.string(1)).or_default().push(row);
     }
     if !claims.is_empty() {
@@ -143,7 +143,7 @@ pub(crate) async fn republish(
         dialect.using("by_publication"),
         row_limit(limit)
     );
-    let events = outbox.database().select(CALL, &sql, &[]).await?;
+    let events = outbox.database().select(CALL, &sql).await?;
     // `IS TRUE` keeps the planner from reading the whole range for each batch.
     let set = "status = 'pending', published_at = NULL, attempts = 0";
     update(outbox, CALL, &events, set, &format!("({is_within}) IS TRUE")).await?;

@@ -73,7 +73,7 @@ pub(crate) async fn forget(
 
 pub(crate) async fn sources(db: &dyn Database, consumer: &str) -> Result<Vec<SourceProgress>, StoreError> {
     let sql = select_sources(&db.dialect().clock, &(db.dialect().text)(consumer));
-    Ok(db.select("reading the sources' progress", &sql, &[]).await?.iter().map(decode).collect())
+    Ok(db.select("reading the sources' progress", &sql).await?.iter().map(decode).collect())
 }
 
 fn of_source(consumer: &str, broker: &str, source: &str) -> String {

@@ -99,7 +99,7 @@ impl Scheduler {
         let due = due(dialect);
         let mut rows = Vec::new();
         // Without the write lock of SQLite.
-        if !db.select(CALL, &format!("SELECT 1 FROM {due} LIMIT 1"), &[]).await?.is_empty() {
+        if !db.select(CALL, &format!("SELECT 1 FROM {due} LIMIT 1")).await?.is_empty() {
             let select = format!(
                 "SELECT position, coalesce(length(payload), 0), \
                  (SELECT count(*) FROM {{events}} AS e WHERE e.event_id = {{scheduled}}.event_id) \

@@ -27,7 +27,7 @@ pub(crate) async fn last_applied(
         db.dialect().rows(aggregates.iter().enumerate().map(|(n, id)| format!("{n}, {}", text(id)))),
         text(consumer.as_str()),
     );
-    Ok(db.select("reading sequences", &sql, &[]).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())
+    Ok(db.select("reading sequences", &sql).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())
 }
 
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]

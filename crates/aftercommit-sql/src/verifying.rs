@@ -24,7 +24,7 @@ pub(crate) async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<
     let Some(first) = keys.first() else { return Ok(Vec::new()) };
     let dialect = db.dialect();
     let sql = dialect.select_recorded(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
-    let rows = db.read("looking up the application's inbox records", &sql, &[]).await?;
+    let rows = db.read("looking up the application's inbox records", &sql).await?;
     let found = HashSet::<&str>::from_iter(rows.iter().filter_map(|row| row.text(0)));
     let recorded = Vec::from_iter(keys.iter().copied().filter(|key| found.contains(key.id.as_str())));
     if !recorded.is_empty() {

@@ -97,7 +97,7 @@ async fn read_each<const N: usize>(
     // Its single column also marks the end of each query's rows.
     let now = format!("SELECT {}", (db.dialect().clock.micros_of)(db.dialect().clock.now));
     let script = queries.iter().map(|(.., sql)| format!("{sql}; {now}; ")).collect::<String>() + &now;
-    let last = if let Ok(rows) = unless_unavailable(db.select(CALL, &script, &[]).await)? {
+    let last = if let Ok(rows) = unless_unavailable(db.select(CALL, &script).await)? {
         let mut rows = rows.into_iter();
         for result in &mut results {
             *result = Ok(rows.by_ref().take_while(|row| row.0.len() > 1).collect());
@@ -106,11 +106,11 @@ async fn read_each<const N: usize>(
     } else {
         // A table that is locked must not hide the facts of the others.
         for ((side, table, sql), result) in queries.iter().zip(&mut results) {
-            *result = unless_unavailable(db.select(CALL, sql, &[]).await)?.map_err(|error| {
+            *result = unless_unavailable(db.select(CALL, sql).await)?.map_err(|error| {
                 Unreadable::new(*side, format!("table {}: {}", plain_name(table), chain(&error)))
             });
         }
-        db.select(CALL, &now, &[]).await?.pop()
+        db.select(CALL, &now).await?.pop()
     };
     let no_time = || StoreError::new(Fault::Refused, format!("{CALL}: the database returned no time"));
     Ok((last.and_then(|row| row.time(0)).ok_or_else(no_time)?, results))

@@ -164,7 +164,7 @@ impl FailureAdmin for Admin {
 
 impl Admin {
     async fn read(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
-        self.0.select("reading stored messages", sql, &[]).await
+        self.0.select("reading stored messages", sql).await
     }
 
     async fn read_batch(&self, sql: &str) -> Result<Vec<Row>, StoreError> {

@@ -40,7 +40,7 @@ pub(super) async fn unfinished(
     );
     let unfinished =
         |row: &Row| Some(Unfinished::new(row.int(0)?, State::parse(row.text(1)?)?, row.int(2).map(duration)));
-    Ok(database.select(SEARCHING, &sql, &[]).await?.iter().filter_map(unfinished).collect())
+    Ok(database.select(SEARCHING, &sql).await?.iter().filter_map(unfinished).collect())
 }
 
 pub(super) async fn triggers(database: &dyn Database, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
@@ -49,7 +49,7 @@ pub(super) async fn triggers(database: &dyn Database, scope: &Scope) -> Result<V
         "SELECT DISTINCT {TRIGGER} FROM {{failures}} WHERE {} AND state IN ('retrying', 'dead') AND awaits IS NOT NULL",
         in_scope(dialect, scope)
     );
-    let rows = database.select(SEARCHING, &sql, &[]).await?;
+    let rows = database.select(SEARCHING, &sql).await?;
     let mut triggers = Vec::new();
     for trigger in rows.iter().filter_map(|row| read_trigger(row, 0)) {
         // Rows of several event types may await traffic.
@@ -99,7 +99,7 @@ pub(super) async fn pending(
         it.stamp = read_stamp(row, 8);
         Some(it)
     };
-    Ok(database.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
+    Ok(database.select(SEARCHING, &sql).await?.iter().filter_map(pending).collect())
 }
 
 pub(super) async fn replay(

@@ -66,7 +66,7 @@ pub(super) fn listed(rows: &[Row]) -> Vec<Listed> {
 impl BlockingRows for dyn Executor + '_ {
     async fn list(&mut self, scope: &Scope, page: &Page) -> Result<Vec<Listed>, StoreError> {
         let sql = listing(self.dialect(), scope, page);
-        Ok(listed(&self.read(CALL, &sql, &[]).await?))
+        Ok(listed(&self.read(CALL, &sql).await?))
     }
 
     async fn load(&mut self, ids: &[i64], with_bodies: bool) -> Result<Vec<Loaded>, StoreError> {
@@ -86,7 +86,7 @@ impl BlockingRows for dyn Executor + '_ {
                 partition: row.int(5),
             })
         };
-        Ok(self.read(CALL, &sql, &[]).await?.iter().filter_map(loaded).collect())
+        Ok(self.read(CALL, &sql).await?.iter().filter_map(loaded).collect())
     }
 
     async fn first_ids(
@@ -103,7 +103,7 @@ impl BlockingRows for dyn Executor + '_ {
         );
         let first =
             |row: &Row| Some((KeyId::parse(row.text(0)?)?, row.int(1).into_iter().chain(row.int(2)).min()?));
-        Ok(self.read(CALL, &sql, &[]).await?.iter().filter_map(first).collect())
+        Ok(self.read(CALL, &sql).await?.iter().filter_map(first).collect())
     }
 
     async fn postpone(&mut self, owner: &str, keys: BTreeMap<KeyId, Duration>) -> Result<(), StoreError> {

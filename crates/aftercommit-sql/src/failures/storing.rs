@@ -196,7 +196,7 @@ pub(crate) async fn store(
 
 pub(crate) async fn contains(db: &mut dyn Executor, row: i64) -> Result<bool, StoreError> {
     let sql = format!("SELECT 1 FROM {{failures}} WHERE id = {row}");
-    Ok(!db.read("looking up a stored message", &sql, &[]).await?.is_empty())
+    Ok(!db.read("looking up a stored message", &sql).await?.is_empty())
 }
 
 /// Creates or locks a key row. With a delay, the key becomes due after that at the latest.
@@ -246,9 +246,9 @@ pub(crate) async fn blocked(
     }
     let sql = format!("WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {needs_append}");
     let Some(mut changed) = ChangedKeys::lock(scope).await else {
-        return Ok(key_ids(&db.read(CALL, &sql, &[]).await?));
+        return Ok(key_ids(&db.read(CALL, &sql).await?));
     };
-    let rows = db.read(CALL, &format!("{sql}; {}", listing(db.dialect(), scope, &NEWEST)), &[]).await?;
+    let rows = db.read(CALL, &format!("{sql}; {}", listing(db.dialect(), scope, &NEWEST))).await?;
     changed.refresh(db, listed(&rows)).await?;
     Ok(key_ids(&rows).into_iter().chain(keys.iter().copied().filter(|key| changed.blocks(*key))).collect())
 }

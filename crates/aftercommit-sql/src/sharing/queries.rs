@@ -12,7 +12,7 @@ pub(crate) async fn select(
     call: &'static str,
     sql: String,
 ) -> Result<Vec<Row>, StoreError> {
-    let run = |all: Vec<String>| async move { db.select(call, &union(&all), &[]).await };
+    let run = |all: Vec<String>| async move { db.select(call, &union(&all)).await };
     db.sharing().queries.run(call, sql, run).await.map(|(index, rows)| rows_of(index, &rows))
 }
 
@@ -30,7 +30,7 @@ pub(crate) async fn poll(
         let run = |all: Vec<String>| async move { db.select_unguarded(call, &union(&all)).await };
         sharing.queries.run(call, sql.clone(), run).await.map(|(index, rows)| rows_of(index, &rows))
     } else {
-        db.select(call, &sql, &[]).await
+        db.select(call, &sql).await
     };
     if result.as_deref().is_ok_and(is_idle) {
         sharing.idle_polls.lock().insert(sql);

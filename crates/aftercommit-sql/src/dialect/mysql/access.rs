@@ -75,7 +75,7 @@ async fn explain(
         // Without the version, it is unknown which tables should exist.
         Access::Denied => {}
         Access::Granted => {
-            require_current(version(&session.read(CALL, FOUND_VERSION, &[]).await?))?;
+            require_current(version(&session.read(CALL, FOUND_VERSION).await?))?;
             let missing = select(inbox, session, &all, role, Access::Missing).await?;
             refuse_missing(&names(tables, &missing), &tables.versions)?;
         }
@@ -88,7 +88,7 @@ async fn explain(
         _ => format!("{}.*", backquoted(schema)),
     };
     let needed: Vec<&str> = denied.iter().flat_map(|table| privileges(role, table)).copied().collect();
-    let account = session.read(CALL, "SELECT current_user()", &[]).await?;
+    let account = session.read(CALL, "SELECT current_user()").await?;
     let (user, host) = account.first().and_then(|row| row.text(0)?.rsplit_once('@')).unwrap_or_default();
     let grant =
         format!("GRANT {} ON {place} TO {}@{}", privilege_list(&needed), backquoted(user), backquoted(host));

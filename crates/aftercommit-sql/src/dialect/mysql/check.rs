@@ -44,7 +44,7 @@ pub(super) async fn diagnose(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreEr
 }
 
 async fn read_settings(inbox: &MySqlInbox) -> Result<Settings, StoreError> {
-    let rows = inbox.select("checking the settings", settings::QUERY, &[]).await?;
+    let rows = inbox.select("checking the settings", settings::QUERY).await?;
     Ok(Settings(rows.iter().map(|row| (row.string(0), row.string(1))).collect()))
 }
 
@@ -59,7 +59,7 @@ async fn non_transactional(inbox: &MySqlInbox) -> Result<(Vec<Unsafe>, Vec<Findi
         )
     };
     let sql = format!("{} UNION {} ORDER BY 1, 2", tables(&inbox.0.schema_sql()), tables("database()"));
-    let rows = inbox.select("checking the tables' storage engines", &sql, &[]).await?;
+    let rows = inbox.select("checking the tables' storage engines", &sql).await?;
     let mut own = Vec::new();
     let mut others = Vec::new();
     for row in rows {

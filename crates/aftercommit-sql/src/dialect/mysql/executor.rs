@@ -136,18 +136,8 @@ impl Executor for MySqlSession {
         &DIALECT
     }
 
-    async fn read(
-        &mut self,
-        call: &'static str,
-        sql: &str,
-        values: &[Value],
-    ) -> Result<Vec<Row>, StoreError> {
-        if values.is_empty() {
-            return self.script(call, sql).await;
-        }
-        self.phase.expect(&[Phase::Idle], call)?;
-        let rows = self.write(call, sql, values).await?;
-        self.commit(call, Durability::Unsynced).await.map(|()| rows)
+    async fn read(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.script(call, sql).await
     }
 
     async fn write(
@@ -224,8 +214,8 @@ impl Database for MySqlInbox {
         session.script(call, &format!("{sql}; {}", session.before_commit(durability))).await
     }
 
-    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        self.open_in_turn().await?.read(call, sql, values).await
+    async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.open_in_turn().await?.read(call, sql).await
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {

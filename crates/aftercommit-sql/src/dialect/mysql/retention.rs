@@ -84,7 +84,7 @@ impl_retention_store!(
                 retention::stale_attempts(&text(prune.consumer.as_str()), &DIALECT.clock.at(prune.before));
             if prune.dry_run {
                 return Ok(self
-                    .select(CALL, &format!("SELECT count(*) FROM {stale}"), &[])
+                    .select(CALL, &format!("SELECT count(*) FROM {stale}"))
                     .await?
                     .first()
                     .map_or(0, |row| row.count(0)));

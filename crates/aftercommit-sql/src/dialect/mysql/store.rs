@@ -133,7 +133,7 @@ impl MySqlInbox {
         if let Some(schema) = &self.0.schema {
             return Ok(schema.clone());
         }
-        let rows = self.select("reading the database's name", "SELECT database()", &[]).await?;
+        let rows = self.select("reading the database's name", "SELECT database()").await?;
         let what = "no database is selected; name one in the URL, or set the schema";
         rows.first()
             .and_then(|row| row.text(0))
@@ -296,7 +296,7 @@ impl_inbox_store!(
                 "SELECT 1 FROM {{messages}} WHERE consumer_name = {} LIMIT 1",
                 text(consumer.as_str())
             );
-            Ok(self.select("reading the inbox", &sql, &[]).await?.is_empty())
+            Ok(self.select("reading the inbox", &sql).await?.is_empty())
         }
     }
 );

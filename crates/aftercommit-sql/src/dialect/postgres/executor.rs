@@ -69,19 +69,10 @@ impl Executor for PgSession {
         &DIALECT
     }
 
-    async fn read(
-        &mut self,
-        call: &'static str,
-        sql: &str,
-        values: &[Value],
-    ) -> Result<Vec<Row>, StoreError> {
+    async fn read(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         self.phase.expect(&[Phase::Idle], call)?;
-        if values.is_empty() {
-            let sql = format!("{}; {}; COMMIT", self.begin_sql(), self.installed.tables.fill(sql));
-            return self.send(call, sql, values, Phase::Idle).await;
-        }
-        let rows = self.write(call, sql, values).await?;
-        self.commit(call, Durability::Unsynced).await.map(|()| rows)
+        let sql = format!("{}; {}; COMMIT", self.begin_sql(), self.installed.tables.fill(sql));
+        self.send(call, sql, &[], Phase::Idle).await
     }
 
     async fn write(
@@ -141,23 +132,18 @@ impl Database for PgInbox {
 
     async fn require_all_rows(&self, table: &'static str) -> Result<(), StoreError> {
         let sql = access::query(&*self.installation().await?, &[table]);
-        let rows = self.select("checking row-level security", &sql, &[]).await?;
+        let rows = self.select("checking row-level security", &sql).await?;
         access::refuse_hidden_rows(&access::decode(&[table], &rows))
     }
 
-    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        let mut session = self.open_in_turn().await?;
-        if values.is_empty() {
-            session.run_unsynced(call, sql).await
-        } else {
-            session.read(call, sql, values).await
-        }
+    async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.open_in_turn().await?.run_unsynced(call, sql).await
     }
 
     async fn select_batch(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         // The planner underestimates the matches of several filters. Starting its workers takes far longer than a batch.
         let serial = set_local(&[("max_parallel_workers_per_gather", 0)]);
-        self.select(call, &format!("{serial}; {sql}"), &[]).await
+        self.select(call, &format!("{serial}; {sql}")).await
     }
 
     async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {

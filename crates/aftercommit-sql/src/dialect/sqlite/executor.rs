@@ -42,14 +42,9 @@ impl Executor for SqliteSession {
         &DIALECT
     }
 
-    async fn read(
-        &mut self,
-        call: &'static str,
-        sql: &str,
-        values: &[Value],
-    ) -> Result<Vec<Row>, StoreError> {
+    async fn read(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         self.phase.expect(&[Phase::Idle], call)?;
-        self.send(call, sql, values).await
+        self.send(call, sql, &[]).await
     }
 
     async fn write(
@@ -107,8 +102,8 @@ impl Database for SqliteInbox {
         aftercommit_inbox::InboxStore::check(self).await
     }
 
-    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        fetch(&mut *self.acquire().await?, self.0.tables.fill(sql), values)
+    async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        fetch(&mut *self.acquire().await?, self.0.tables.fill(sql), &[])
             .await
             .map_err(|source| self.error(call, source))
     }

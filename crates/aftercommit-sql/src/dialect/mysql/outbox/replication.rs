@@ -34,7 +34,7 @@ impl MySqlOutbox {
             let sql = format!(
                 "SELECT 1 FROM information_schema.processlist WHERE info LIKE concat('%aftercommit ', '{tag:016x}%')"
             );
-            match session.read("looking for a waiting commit", &sql, &[]).await {
+            match session.read("looking for a waiting commit", &sql).await {
                 Ok(threads) if !threads.is_empty() => {
                     return Err(StoreError::new(Fault::Unavailable, WAITING));
                 }
