@@ -23,7 +23,7 @@ pub(super) fn restore<T>(mut dead_letters: Vec<T>, message: impl Fn(&T) -> &Mess
         // One without a time stays behind its predecessor.
         of_key.push((failed_at(message).or_else(|| of_key.last()?.0), index));
     }
-    let mut indexes: Vec<_> = (0..letters.len()).collect();
+    let mut indexes: Vec<_> = (0..dead_letters.len()).collect();
     for received in keys.into_values() {
         let mut sorted = received.clone();
         sorted.sort_unstable();
