@@ -345,12 +345,6 @@ pub trait Session: Send {
     /// [`StoreError`]: the start may or may not have been recorded.
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError>;
 
-    /// Resets a message's starts, but not its failures, after an attempt that ended without a crash.
-    ///
-    /// # Errors
-    /// [`StoreError`]: the starts may or may not have been reset.
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
-
     /// Records a first start for each of `ids` (sorted, distinct) that has none, in one commit. Returns `true` for those
     /// and leaves the others unchanged.
     ///
@@ -362,7 +356,7 @@ pub trait Session: Send {
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError>;
 
-    /// [`forget_starts`](Self::forget_starts) for several messages.
+    /// Resets the starts of messages, but not their failures, after attempts that ended without a crash.
     ///
     /// # Errors
     /// [`StoreError`]: some of the starts may not have been reset.
@@ -372,13 +366,7 @@ pub trait Session: Send {
         ids: &[&MessageId],
     ) -> Result<(), StoreError>;
 
-    /// Resets a message's failures and starts, when it is dead-lettered or replayed.
-    ///
-    /// # Errors
-    /// [`StoreError`]: the counters may or may not have been reset.
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
-
-    /// [`forget_attempts`](Self::forget_attempts) for several messages.
+    /// Resets the failures and starts of messages, and deletes their last errors.
     ///
     /// # Errors
     /// [`StoreError`]: some of the counters may not have been reset.

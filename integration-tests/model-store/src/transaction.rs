@@ -222,10 +222,6 @@ impl Session for ModelSession {
         self.autocommit("counting a start", move |db| counters::record_start(db, &key)).await
     }
 
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_starts_of(consumer, &[id]).await
-    }
-
     async fn record_first_starts(
         &mut self,
         consumer: &ConsumerName,
@@ -248,10 +244,6 @@ impl Session for ModelSession {
             keys.iter().try_for_each(|key| counters::forget_starts(db, key))
         })
         .await
-    }
-
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.forget_attempts_of(consumer, &[id]).await
     }
 
     async fn forget_attempts_of(

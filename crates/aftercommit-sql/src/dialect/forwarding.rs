@@ -151,10 +151,6 @@ macro_rules! impl_session {
                     counters::record_failure(self, consumer, id, error).await
                 }
 
-                async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-                    counters::forget_starts(self, consumer, &[id]).await
-                }
-
                 async fn record_first_starts(
                     &mut self,
                     consumer: &ConsumerName,
@@ -177,10 +173,6 @@ macro_rules! impl_session {
                     id: &MessageId,
                 ) -> Result<(), StoreError> {
                     counters::record_dead_letter(self, consumer, id).await
-                }
-
-                async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-                    counters::forget(self, consumer, &[id]).await
                 }
 
                 async fn forget_attempts_of(

@@ -31,6 +31,6 @@ async fn counters_follow_failures_starts_and_dead_lettering<S: Store>(db: &Datab
     session.rollback().await.unwrap();
     session.record_dead_letter(&billing(), &id).await.unwrap();
     assert_eq!(read().await, (0, 0, Some(ERROR.to_owned())));
-    session.forget_attempts(&billing(), &id).await.unwrap();
+    session.forget_attempts_of(&billing(), &[&id]).await.unwrap();
     assert_eq!(read().await, (0, 0, None));
 }

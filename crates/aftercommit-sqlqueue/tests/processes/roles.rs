@@ -119,7 +119,7 @@ async fn pruner(inbox: &Path) {
     let pruning = async {
         loop {
             sqlx::raw_sql(OLD).execute(&mut conn).await.unwrap();
-            session.forget_attempts(&consumer, &id).await.unwrap();
+            session.forget_attempts_of(&consumer, &[&id]).await.unwrap();
             let _: i64 =
                 sqlx::query_scalar("SELECT count(*) FROM inbox_messages").fetch_one(&mut conn).await.unwrap();
             rounds.fetch_add(1, Ordering::SeqCst);

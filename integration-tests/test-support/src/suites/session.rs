@@ -96,10 +96,8 @@ session! {
     counters(consumer: &ConsumerName, id: &MessageId) -> Counters;
     record_failure(consumer: &ConsumerName, id: &MessageId, error: &str) -> Failures;
     record_start(consumer: &ConsumerName, id: &MessageId) -> u32;
-    forget_starts(consumer: &ConsumerName, id: &MessageId) -> ();
     record_first_starts(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<bool>;
     forget_starts_of(consumer: &ConsumerName, ids: &[&MessageId]) -> ();
-    forget_attempts(consumer: &ConsumerName, id: &MessageId) -> ();
     forget_attempts_of(consumer: &ConsumerName, ids: &[&MessageId]) -> ();
     record_dead_letter(consumer: &ConsumerName, id: &MessageId) -> ();
 }

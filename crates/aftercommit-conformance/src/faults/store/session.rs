@@ -169,13 +169,11 @@ forward! {
         id: &MessageId,
         error: &str,
     ) -> Result<Failures, StoreError>;
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
     async fn forget_starts_of(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError>;
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError>;
     async fn forget_attempts_of(
         &mut self,
         consumer: &ConsumerName,

@@ -253,20 +253,30 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         })
     }
 
-    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
         if matches!(self.defect, Store(Broken::ForgetsNothing) | Defect::StartsAreNeverForgotten) {
             return Ok(());
         }
-        let (consumer, id) = (self.consumer(consumer), self.id(id));
-        self.inner().forget_starts(&consumer, &id).await
+        let consumer = self.consumer(consumer);
+        let ids = self.ids(ids);
+        self.inner().forget_starts_of(&consumer, &ids.iter().collect::<Vec<_>>()).await
     }
 
-    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
         if matches!(self.defect, Store(Broken::ForgetsNothing) | Defect::ForgetIsNoOp) {
             return Ok(());
         }
-        let (consumer, id) = (self.consumer(consumer), self.id(id));
-        self.inner().forget_attempts(&consumer, &id).await
+        let consumer = self.consumer(consumer);
+        let ids = self.ids(ids);
+        self.inner().forget_attempts_of(&consumer, &ids.iter().collect::<Vec<_>>()).await
     }
 
     // The combined calls consist of the single ones, so that they have the same defects.
@@ -320,34 +330,12 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         Ok(recorded)
     }
 
-    async fn forget_starts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        for id in ids {
-            self.forget_starts(consumer, id).await?;
-        }
-        Ok(())
-    }
-
-    async fn forget_attempts_of(
-        &mut self,
-        consumer: &ConsumerName,
-        ids: &[&MessageId],
-    ) -> Result<(), StoreError> {
-        for id in ids {
-            self.forget_attempts(consumer, id).await?;
-        }
-        Ok(())
-    }
-
     async fn record_dead_letter(
         &mut self,
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<(), StoreError> {
-        self.forget_attempts(consumer, id).await
+        self.forget_attempts_of(consumer, &[id]).await
     }
 
     fn before_handler(&mut self, id: &MessageId) {

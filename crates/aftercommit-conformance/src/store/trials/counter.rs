@@ -105,9 +105,9 @@ async fn clearing_starts_keeps_failures<S: InboxStore>(ctx: TestContext<S>) -> T
         session.record_start(&ctx.consumer, &id(text)?).await?;
     }
     session.record_failure(&ctx.consumer, &id("failed")?, "x").await?;
-    for text in ["started", "failed", "never counted"] {
-        session.forget_starts(&ctx.consumer, &id(text)?).await?;
-    }
+    session
+        .forget_starts_of(&ctx.consumer, &[&id("failed")?, &id("never counted")?, &id("started")?])
+        .await?;
     let mut rows: Vec<_> =
         ctx.sandbox.attempts().await?.into_iter().map(|row| (row.id, row.failures, row.starts)).collect();
     rows.sort_unstable();
@@ -131,8 +131,8 @@ async fn cleared_counters_restart_from_zero<S: InboxStore>(ctx: TestContext<S>) 
         session.record_failure(&ctx.consumer, &id(text)?, "x").await?;
         session.record_start(&ctx.consumer, &id(text)?).await?;
     }
-    session.forget_attempts(&ctx.consumer, &id("1")?).await?;
-    session.forget_attempts(&ctx.consumer, &id("never counted")?).await?;
+    session.forget_attempts_of(&ctx.consumer, &[&id("1")?]).await?;
+    session.forget_attempts_of(&ctx.consumer, &[&id("never counted")?]).await?;
     let restarted = session.record_failure(&ctx.consumer, &id("1")?, "x").await?;
     let kept = session.record_failure(&ctx.consumer, &id("2")?, "x").await?;
     ensure!(restarted.count == 1, "a cleared counter has {} failures", restarted.count);

@@ -119,7 +119,7 @@ async fn role_without_the_create_privilege_can_use_existing_tables() {
     let mut session = restricted.open().await.unwrap();
     assert!(handle(&mut session, "1").await);
     session.record_failure(&billing(), &id("1"), "x").await.unwrap();
-    session.forget_attempts(&billing(), &id("1")).await.unwrap();
+    session.forget_attempts_of(&billing(), &[&id("1")]).await.unwrap();
     drop(session);
     restricted.pool().close().await;
     let server = sandbox.server().username(&role);
