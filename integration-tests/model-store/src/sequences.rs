@@ -13,45 +13,9 @@ pub(crate) fn last_applied(db: &Engine, consumer: &ConsumerName, aggregate: &str
     db.sequences.get(&(consumer.clone(), aggregate.to_owned())).map_or(0, |(last, _)| *last)
 }
 
-/// An early event locks or inserts its aggregate's row too.
-async fn advance(
-    connection: &Connection,
-    key: (ConsumerName, String),
-    source: Option<String>,
-    sequence: i64,
-    anywhere: bool,
-) -> Result<Advance, StoreError> {
-    let previous = sequence.saturating_sub(1);
-    let statement = move |db: &mut Engine| {
-        db.sequences.upsert(&key, (if anywhere { previous } else { 0 }, Vec::new()), |(last, sources)| {
-            if *last != previous {
-                return Advance::After(*last);
-            }
-            *last = sequence;
-            if let Some(source) = &source
-                && let Err(index) = sources.binary_search(source)
-            {
-                sources.insert(index, source.clone());
-            }
-            Advance::Next
-        })
-    };
-    connection.run("advancing a sequence", statement).await
-}
-
 #[async_trait]
 impl SequenceStore for ModelStore {
-    async fn advance(
-        &self,
-        db: &mut Connection,
-        consumer: &ConsumerName,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        advance(db, (consumer.clone(), aggregate.to_owned()), None, sequence, anywhere).await
-    }
-
+    /// An early event locks or inserts its aggregate's row too.
     async fn advance_from(
         &self,
         db: &mut Connection,
@@ -61,8 +25,22 @@ impl SequenceStore for ModelStore {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        advance(db, (consumer.clone(), aggregate.to_owned()), Some(source.to_owned()), sequence, anywhere)
-            .await
+        let key = (consumer.clone(), aggregate.to_owned());
+        let source = source.to_owned();
+        let previous = sequence.saturating_sub(1);
+        let statement = move |db: &mut Engine| {
+            db.sequences.upsert(&key, (if anywhere { previous } else { 0 }, Vec::new()), |(last, sources)| {
+                if *last != previous {
+                    return Advance::After(*last);
+                }
+                *last = sequence;
+                if let Err(index) = sources.binary_search(&source) {
+                    sources.insert(index, source.clone());
+                }
+                Advance::Next
+            })
+        };
+        db.run("advancing a sequence", statement).await
     }
 
     async fn sources_of(

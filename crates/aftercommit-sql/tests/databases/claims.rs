@@ -54,9 +54,9 @@ async fn handlers_and_plain_claims_keep_waiting<S: Store>(db: &Database<S>) {
     let (mut holder, single, mut chained) = (claim(&held).await, claim(&single).await, claim(&first).await);
     chained.commit_and_claim(&consumer, &[&first], &mut || Some(ahead.clone())).await.unwrap();
     assert_eq!(chained.begin_and_claim(&consumer, &[&ahead]).await.unwrap(), [true]);
-    db.store.advance(holder.connection(), &consumer, "order", 1, false).await.unwrap();
+    db.store.advance_from(holder.connection(), &consumer, "orders", "order", 1, false).await.unwrap();
     let handle = async |mut session: S::Session| {
-        db.store.advance(session.connection(), &consumer, "order", 2, false).await.unwrap();
+        db.store.advance_from(session.connection(), &consumer, "orders", "order", 2, false).await.unwrap();
         session.rollback().await.unwrap();
     };
     let plain_claim = async {

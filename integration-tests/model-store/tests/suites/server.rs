@@ -68,7 +68,7 @@ async fn wait_for_claim(store: &ModelStore, message: &str) -> Result<(), StoreEr
 }
 
 async fn advance(store: &ModelStore, session: &mut ModelSession, aggregate: &str) -> Result<(), StoreError> {
-    store.advance(session.connection(), &billing(), aggregate, 1, false).await.map(drop)
+    store.advance_from(session.connection(), &billing(), "orders", aggregate, 1, false).await.map(drop)
 }
 
 async fn is_recorded(store: &ModelStore, message: &str) -> bool {

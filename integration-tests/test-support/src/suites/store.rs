@@ -111,10 +111,6 @@ erase! {
 
 erase! {
     SequenceStore for Adapter {} and AnyStore to |this| this.features(), {}
-    async fn advance(
-        db: &mut AnySession => typed_connection, consumer: &ConsumerName,
-        aggregate: &str, sequence: i64, anywhere: bool
-    ) -> Result<Advance>;
     async fn advance_from(
         db: &mut AnySession => typed_connection, consumer: &ConsumerName, source: &str,
         aggregate: &str, sequence: i64, anywhere: bool

@@ -13,30 +13,14 @@ use crate::store::{InboxStore, StoreError};
 /// - **Bytewise ids.** `A` and `a` are different aggregates.
 #[async_trait]
 pub trait SequenceStore: InboxStore {
-    /// Advances the aggregate to `sequence` in the open transaction, if that is its next number. With `anywhere`, an
-    /// unknown aggregate may start at any number.
+    /// Advances the aggregate to `sequence` in the open transaction, if that is its next number, and then records that
+    /// `source` has advanced it. With `anywhere`, an unknown aggregate may start at any number.
     ///
     /// # Errors
     /// [`StoreError`]: the transaction must not be committed.
     ///
     /// # Cancel safety
     /// As any statement of the driver: roll the transaction back.
-    async fn advance(
-        &self,
-        db: &mut Self::Connection,
-        consumer: &ConsumerName,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError>;
-
-    /// Like [`advance`](Self::advance), and records that `source` has advanced the aggregate.
-    ///
-    /// # Errors
-    /// As [`advance`](Self::advance).
-    ///
-    /// # Cancel safety
-    /// As [`advance`](Self::advance).
     async fn advance_from(
         &self,
         db: &mut Self::Connection,
@@ -50,10 +34,10 @@ pub trait SequenceStore: InboxStore {
     /// Returns the sources that are [recorded](Self::advance_from) for an aggregate, in the open transaction.
     ///
     /// # Errors
-    /// As [`advance`](Self::advance).
+    /// As [`advance_from`](Self::advance_from).
     ///
     /// # Cancel safety
-    /// As [`advance`](Self::advance).
+    /// As [`advance_from`](Self::advance_from).
     async fn sources_of(
         &self,
         db: &mut Self::Connection,
@@ -86,7 +70,7 @@ pub trait SequenceStore: InboxStore {
     -> Result<bool, StoreError>;
 }
 
-/// The result of [`SequenceStore::advance`].
+/// The result of [`SequenceStore::advance_from`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Advance {
     /// The event is the next one, and counts as applied when the transaction commits.

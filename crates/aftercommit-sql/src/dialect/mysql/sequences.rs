@@ -50,22 +50,6 @@ fn previous(rows: &[Row]) -> Result<i64, StoreError> {
 
 #[async_trait]
 impl SequenceStore for MySqlInbox {
-    async fn advance(
-        &self,
-        db: &mut MySqlConnection,
-        consumer: &ConsumerName,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        let expected = sequence.saturating_sub(1);
-        let initial = if anywhere { expected } else { 0 };
-        let sql = lock_and_set(consumer, aggregate, initial, sequence, &format!("last_applied = {expected}"));
-        let rows = fetch(db, self.0.tables.fill(&sql)).await.and_then(decode);
-        let last = previous(&rows.map_err(|source| fault::error(CALL, source))?)?;
-        Ok(if last == expected { Advance::Next } else { Advance::After(last) })
-    }
-
     async fn advance_from(
         &self,
         db: &mut MySqlConnection,
@@ -75,17 +59,22 @@ impl SequenceStore for MySqlInbox {
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
-        let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
-        if advance == Advance::Next {
-            let (values, _) = key(consumer, aggregate);
-            let sql = format!(
-                "INSERT INTO {{aggregates}} (consumer_name, aggregate_id, source) VALUES ({}, {}) ON DUPLICATE KEY UPDATE source = source",
-                values,
-                text(source)
-            );
-            fetch(db, self.0.tables.fill(&sql)).await.map_err(|source| fault::error(CALL, source))?;
+        let expected = sequence.saturating_sub(1);
+        let initial = if anywhere { expected } else { 0 };
+        let sql = lock_and_set(consumer, aggregate, initial, sequence, &format!("last_applied = {expected}"));
+        let rows = fetch(db, self.0.tables.fill(&sql)).await.and_then(decode);
+        let last = previous(&rows.map_err(|source| fault::error(CALL, source))?)?;
+        if last != expected {
+            return Ok(Advance::After(last));
         }
-        Ok(advance)
+        let (values, _) = key(consumer, aggregate);
+        let sql = format!(
+            "INSERT INTO {{aggregates}} (consumer_name, aggregate_id, source) VALUES ({}, {}) ON DUPLICATE KEY UPDATE source = source",
+            values,
+            text(source)
+        );
+        fetch(db, self.0.tables.fill(&sql)).await.map_err(|source| fault::error(CALL, source))?;
+        Ok(Advance::Next)
     }
 
     async fn sources_of(

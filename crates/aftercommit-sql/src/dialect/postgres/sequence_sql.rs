@@ -8,7 +8,6 @@ use crate::sequences;
 pub(super) struct Statements {
     pub(super) advance: SqlStr,
     pub(super) last: SqlStr,
-    pub(super) advance_from: SqlStr,
     pub(super) sources: SqlStr,
 }
 
@@ -26,11 +25,10 @@ const RECORD_SOURCE: &str = "recorded AS (INSERT INTO {aggregates} (consumer_nam
 impl Statements {
     pub(super) fn new(tables: &Tables) -> Self {
         Self {
-            advance: tables.sql(ADVANCE),
-            last: tables.sql(sequences::LAST),
-            advance_from: tables.sql(&format!(
+            advance: tables.sql(&format!(
                 "WITH advanced AS ({ADVANCE}), {RECORD_SOURCE} SELECT last_applied FROM advanced"
             )),
+            last: tables.sql(sequences::LAST),
             sources: tables.sql(sequences::SOURCES),
         }
     }

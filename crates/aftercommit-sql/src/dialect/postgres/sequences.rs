@@ -14,26 +14,25 @@ fn failed(source: sqlx::Error) -> StoreError {
     fault::statement_error("advancing a sequence", source)
 }
 
-impl PgInbox {
-    async fn advance_sequence(
+#[async_trait]
+impl SequenceStore for PgInbox {
+    async fn advance_from(
         &self,
         db: &mut PgConnection,
         consumer: &ConsumerName,
-        source: Option<&str>,
+        source: &str,
         aggregate: &str,
         sequence: i64,
         anywhere: bool,
     ) -> Result<Advance, StoreError> {
         let installed = self.installation_on(db).await?;
-        let sql =
-            if source.is_some() { &installed.sequences.advance_from } else { &installed.sequences.advance };
-        let query = sqlx::query_scalar(sql.clone())
+        let query = sqlx::query_scalar(installed.sequences.advance.clone())
             .bind(consumer.as_str())
             .bind(aggregate)
             .bind(sequence)
             .bind(anywhere)
+            .bind(source)
             .persistent(self.options().named_statements);
-        let query = if let Some(source) = source { query.bind(source) } else { query };
         match query.fetch_optional(&mut *db).await.map_err(failed)? {
             Some(now) if now == sequence => return Ok(Advance::Next),
             Some(now) => return Ok(Advance::After(now)),
@@ -44,32 +43,6 @@ impl PgInbox {
             .bind(aggregate)
             .persistent(self.options().named_statements);
         query.fetch_one(db).await.map(Advance::After).map_err(failed)
-    }
-}
-
-#[async_trait]
-impl SequenceStore for PgInbox {
-    async fn advance(
-        &self,
-        db: &mut PgConnection,
-        consumer: &ConsumerName,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        self.advance_sequence(db, consumer, None, aggregate, sequence, anywhere).await
-    }
-
-    async fn advance_from(
-        &self,
-        db: &mut PgConnection,
-        consumer: &ConsumerName,
-        source: &str,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        self.advance_sequence(db, consumer, Some(source), aggregate, sequence, anywhere).await
     }
 
     async fn sources_of(

@@ -13,10 +13,11 @@ const CALL: &str = "advancing a sequence";
 
 #[async_trait]
 impl SequenceStore for SqliteInbox {
-    async fn advance(
+    async fn advance_from(
         &self,
         db: &mut SqliteConnection,
         consumer: &ConsumerName,
+        source: &str,
         aggregate: &str,
         sequence: i64,
         anywhere: bool,
@@ -28,32 +29,19 @@ impl SequenceStore for SqliteInbox {
             .bind(sequence)
             .bind(anywhere);
         match query.fetch_optional(&mut *db).await.map_err(failed)? {
-            Some(now) if now == sequence => return Ok(Advance::Next),
+            Some(now) if now == sequence => {
+                let query = sqlx::query(self.0.sequences.record_source.clone())
+                    .bind(consumer.as_str())
+                    .bind(aggregate)
+                    .bind(source);
+                query.execute(db).await.map_err(failed)?;
+                return Ok(Advance::Next);
+            }
             Some(now) => return Ok(Advance::After(now)),
             None => {}
         }
         let query = sqlx::query_scalar(self.0.sequences.last.clone()).bind(consumer.as_str()).bind(aggregate);
         query.fetch_one(db).await.map(Advance::After).map_err(failed)
-    }
-
-    async fn advance_from(
-        &self,
-        db: &mut SqliteConnection,
-        consumer: &ConsumerName,
-        source: &str,
-        aggregate: &str,
-        sequence: i64,
-        anywhere: bool,
-    ) -> Result<Advance, StoreError> {
-        let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
-        if advance == Advance::Next {
-            let query = sqlx::query(self.0.sequences.record_source.clone())
-                .bind(consumer.as_str())
-                .bind(aggregate)
-                .bind(source);
-            query.execute(db).await.map_err(|source| self.error(CALL, source))?;
-        }
-        Ok(advance)
     }
 
     async fn sources_of(

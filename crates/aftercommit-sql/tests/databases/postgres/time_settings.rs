@@ -175,7 +175,7 @@ async fn store_statements_work_with_a_non_iso_date_style() {
     let db = session.connection();
     store.complete_lease(db, &key("1")).await.unwrap().unwrap_err();
     store.complete_lease(db, &lease).await.unwrap().unwrap();
-    store.advance(db, &consumer, "order-1", 1, false).await.unwrap();
+    store.advance_from(db, &consumer, "orders", "order-1", 1, false).await.unwrap();
     let mut message = Message::new("{}").with_id("event-1");
     message.occurred_at = Some(time::OffsetDateTime::from_unix_timestamp(1_775_174_400).unwrap());
     store.outbox().append(db, &[Event::new(Destination::new("orders"), message).unwrap()]).await.unwrap();
