@@ -98,7 +98,7 @@ async fn only_a_consumers_claim_waits_briefly_on_postgres() {
     // The protocol for a transaction pooler.
     let (server, options) =
         (sandbox.server().extra_float_digits(None), sandbox.options().named_statements(false));
-    let store = sandbox.store_at(server, 8, options).await.unwrap();
+    let store = sandbox.store_at(server, 8, options);
     sandbox.migrate(&store).await.unwrap();
     tokio::join!(check(Database::postgres().await), check(Database { sandbox: Box::new(sandbox), store }));
 }

@@ -62,7 +62,7 @@ async fn store(sandbox: &Sandbox, options: PgInboxOptions) -> PgInbox {
 }
 
 async fn store_at(sandbox: &Sandbox, server: PgConnectOptions, options: PgInboxOptions) -> PgInbox {
-    let store = sandbox.store_at(server, 4, options).await.unwrap();
+    let store = sandbox.store_at(server, 4, options);
     store.migrate().await.unwrap();
     store
 }

@@ -296,7 +296,7 @@ async fn postgres_upgrade_needs_the_owner_and_keeps_the_data() {
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {{s}} TO {role}"
     );
     sandbox.execute(&grant).await.unwrap();
-    let store = sandbox.store_at(sandbox.server().username(&role), 4, sandbox.options()).await.unwrap();
+    let store = sandbox.store_at(sandbox.server().username(&role), 4, sandbox.options());
     let error = store.migrate().await.unwrap_err();
     assert!(error.to_string().contains("from version 3 to 4; migrate as their owner"), "{error}");
 

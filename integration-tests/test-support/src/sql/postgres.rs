@@ -113,14 +113,9 @@ impl Sandbox {
     }
 
     /// A store on the sandbox's schema, with a pool of its own.
-    pub async fn store_at(
-        &self,
-        server: PgConnectOptions,
-        connections: u32,
-        options: PgInboxOptions,
-    ) -> Result<PgInbox, BoxError> {
+    pub fn store_at(&self, server: PgConnectOptions, connections: u32, options: PgInboxOptions) -> PgInbox {
         let pool = PgPoolOptions::new().max_connections(connections).acquire_timeout(super::ACQUIRE_TIMEOUT);
-        Ok(PgInbox::with_options(pool.connect_lazy_with(server), options))
+        PgInbox::with_options(pool.connect_lazy_with(server), options)
     }
 }
 
@@ -192,8 +187,8 @@ impl StoreSandbox<PgInbox> for Sandbox {
 
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, PgInbox)>, BoxError> {
         let asynchronous = self.server().options([("synchronous_commit", "off")]);
-        let asynchronous = self.store_at(asynchronous, 3, self.options()).await?;
-        let unlogged = self.store_at(self.server(), 3, self.options().table_prefix("u_")?).await?;
+        let asynchronous = self.store_at(asynchronous, 3, self.options());
+        let unlogged = self.store_at(self.server(), 3, self.options().table_prefix("u_")?);
         unlogged.migrate().await?;
         self.execute("ALTER TABLE {s}.u_inbox_messages SET UNLOGGED").await?;
         Ok(vec![("synchronous_commit = off", asynchronous), ("u_inbox_messages is unlogged", unlogged)])
@@ -220,7 +215,7 @@ impl StoreSandbox<PgInbox> for Sandbox {
         if let Ok(mut proxies) = self.proxies.lock() {
             proxies.push(proxy);
         }
-        self.store_at(proxied, 3, self.options()).await
+        Ok(self.store_at(proxied, 3, self.options()))
     }
 
     async fn tear_down(&self) -> Result<(), BoxError> {

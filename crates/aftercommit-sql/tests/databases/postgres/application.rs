@@ -46,7 +46,7 @@ async fn migrations_do_not_affect_those_of_the_application() {
 async fn connections_return_to_the_pool_unchanged() {
     let sandbox = shared_sandbox().await;
     let store = store(&sandbox, sandbox.options()).await;
-    let single = sandbox.store_at(sandbox.server(), 1, sandbox.options()).await.unwrap();
+    let single = sandbox.store_at(sandbox.server(), 1, sandbox.options());
     let state = async || {
         let mut conn = single.pool().acquire().await.unwrap();
         let sql = "SELECT pg_backend_pid()::text || current_setting('statement_timeout') || \
@@ -74,7 +74,7 @@ async fn connections_return_to_the_pool_unchanged() {
 async fn connection_left_in_a_transaction_is_not_used() {
     let sandbox = shared_sandbox().await;
     store(&sandbox, sandbox.options()).await;
-    let single = sandbox.store_at(sandbox.server(), 1, sandbox.options()).await.unwrap();
+    let single = sandbox.store_at(sandbox.server(), 1, sandbox.options());
     let mut left = single.pool().acquire().await.unwrap();
     let leave =
         format!("BEGIN; INSERT INTO {}.effects (value) VALUES ('the application''s')", sandbox.schema());
@@ -93,10 +93,7 @@ async fn table_prefixes_isolate_inboxes() {
     expect_new(&first, "1").await;
     expect_new(&second, "1").await;
     second.check().await.unwrap();
-    let third = sandbox
-        .store_at(sandbox.server(), 3, sandbox.options().table_prefix("third_").unwrap())
-        .await
-        .unwrap();
+    let third = sandbox.store_at(sandbox.server(), 3, sandbox.options().table_prefix("third_").unwrap());
     let missing = third.check().await.unwrap_err();
     assert_eq!(missing.fault(), Fault::Schema);
     assert!(missing.to_string().contains("third_"), "{missing}");
@@ -124,7 +121,7 @@ async fn role_without_the_create_privilege_can_use_existing_tables() {
     restricted.pool().close().await;
     let server = sandbox.server().username(&role);
     let options = PgInboxOptions::default().schema("not_allowed").unwrap();
-    let refused = sandbox.store_at(server, 1, options).await.unwrap();
+    let refused = sandbox.store_at(server, 1, options);
     assert_eq!(refused.migrate().await.unwrap_err().fault(), Fault::Refused);
     refused.pool().close().await;
     sandbox.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
@@ -142,7 +139,7 @@ async fn missing_privilege_is_reported_at_startup() {
          REVOKE DELETE ON {{s}}.inbox_attempts FROM {role}"
     );
     sandbox.execute(&grant).await.unwrap();
-    let restricted = sandbox.store_at(sandbox.server().username(&role), 2, sandbox.options()).await.unwrap();
+    let restricted = sandbox.store_at(sandbox.server().username(&role), 2, sandbox.options());
     let refused = restricted.check().await;
     restricted.pool().close().await;
     sandbox.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
@@ -203,7 +200,7 @@ async fn errors_and_debug_output_omit_secrets() {
         assert!(!text.contains(SECRET), "{text}");
     }
     let sandbox = shared_sandbox().await;
-    let store = sandbox.store_at(sandbox.server().password(SECRET), 3, sandbox.options()).await.unwrap();
+    let store = sandbox.store_at(sandbox.server().password(SECRET), 3, sandbox.options());
     store.migrate().await.unwrap();
     let session = claimed(&store, "1").await.unwrap();
     let text = format!("{store:?} {session:?}");

@@ -97,7 +97,7 @@ async fn other_processes_wake_a_relay_also_after_its_listener_was_disconnected()
     let producer = store(&sandbox, sandbox.options()).await;
     let broker = broker().await;
     // The listener must not take the pool's only connection.
-    let own = sandbox.store_at(sandbox.server(), 1, sandbox.options()).await.unwrap();
+    let own = sandbox.store_at(sandbox.server(), 1, sandbox.options());
     let relay = Relay::new(own.outbox()).poll_every(HOUR).start(Arc::new(broker.connect())).await.unwrap();
     let pid = listener(&producer, 0).await;
     for events in 1..=3 {

@@ -23,7 +23,7 @@ async fn start() -> (Node, Sandbox, PgInbox) {
     let (node, sandbox) = private_sandbox("client_min_messages = error").await;
     let second = Duration::from_secs(1);
     let options = sandbox.options().statement_timeout(second).unwrap().lock_timeout(second / 2).unwrap();
-    let store = sandbox.store_at(sandbox.server(), 20, options).await.unwrap();
+    let store = sandbox.store_at(sandbox.server(), 20, options);
     store.migrate().await.unwrap();
     (node, sandbox, store)
 }

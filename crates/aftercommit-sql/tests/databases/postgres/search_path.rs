@@ -34,7 +34,7 @@ async fn search_path_places_new_tables_and_existing_ones_stay_in_use() {
     assert!(!handle(&mut deploy("late").await.open().await.unwrap(), "1").await);
 
     // A producer that never migrates finds its outbox on the connection that it holds.
-    let producer = sandbox.store_at(server("a"), 1, PgInboxOptions::default()).await.unwrap();
+    let producer = sandbox.store_at(server("a"), 1, PgInboxOptions::default());
     let mut transaction = producer.pool().begin().await.unwrap();
     let event = Event::new(Destination::new("orders"), Message::new("{}").with_id("1")).unwrap();
     producer.outbox().append(&mut transaction, &[event]).await.unwrap();

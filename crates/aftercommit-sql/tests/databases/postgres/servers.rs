@@ -64,7 +64,7 @@ async fn frozen_consumer_loses_its_claim_to_its_successor() {
     let mut frozen = claimed(&store, "1").await.unwrap();
     // It may be slow, but must not count as frozen, nor its wait for the claim as a conflict.
     let long_lock_timeout = sandbox.options().lock_timeout(TIMEOUT).unwrap();
-    let long_lock_timeout = sandbox.store_at(sandbox.server(), 2, long_lock_timeout).await.unwrap();
+    let long_lock_timeout = sandbox.store_at(sandbox.server(), 2, long_lock_timeout);
     let mut successor = long_lock_timeout.open().await.unwrap();
     let took_over = within(TIMEOUT, "the claim of the frozen consumer", handle(&mut successor, "1")).await;
     assert!(took_over, "the frozen consumer's claim was treated as committed");

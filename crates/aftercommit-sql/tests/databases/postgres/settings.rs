@@ -30,13 +30,13 @@ async fn non_durable_server_settings_are_refused_by_name() {
         assert_eq!(refused.fault(), Fault::Unsafe, "{line}");
         assert!(refused.to_string().contains(named), "{line}: {refused}");
         let allowed = sandbox.options().allow_unsafe_commit(true);
-        let allowed = sandbox.store_at(sandbox.server(), 3, allowed).await.unwrap();
+        let allowed = sandbox.store_at(sandbox.server(), 3, allowed);
         allowed.check().await.unwrap();
         expect_new(&allowed, line).await;
         let own = named.split(' ').next().unwrap();
         for (name, is_accepted) in [("unlogged_tables", false), (own, true)] {
             let allowed = sandbox.options().allow_unsafe_setting(name).unwrap();
-            let allowed = sandbox.store_at(sandbox.server(), 3, allowed).await.unwrap();
+            let allowed = sandbox.store_at(sandbox.server(), 3, allowed);
             assert_eq!(allowed.check().await.is_ok(), is_accepted, "{line}: {name}");
             if is_accepted {
                 expect_new(&allowed, &format!("only {line}")).await;
@@ -132,7 +132,7 @@ async fn read_only_transactions_are_reported_at_startup() {
     let sandbox = shared_sandbox().await;
     store(&sandbox, sandbox.options()).await;
     let read_only = sandbox.server().options([("default_transaction_read_only", "on")]);
-    let store = sandbox.store_at(read_only, 3, sandbox.options()).await.unwrap();
+    let store = sandbox.store_at(read_only, 3, sandbox.options());
     let refused = store.check().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Unavailable);
     assert!(refused.to_string().contains("default_transaction_read_only"), "{refused}");

@@ -9,7 +9,6 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::PgOutbox;
 use async_trait::async_trait;
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgPool, PgPoolOptions};
 
 use super::super::event_row;
@@ -24,7 +23,7 @@ pub struct Fixture;
 impl OutboxFixture<PgOutbox> for Fixture {
     async fn sandbox(&self, _test: &str) -> Result<Arc<dyn OutboxSandbox<PgOutbox>>, BoxError> {
         let sandbox = Sandbox::new(&test_servers::services::postgres::url()?).await?;
-        sandbox.store_at(sandbox.server(), 1, sandbox.options()).await?.migrate().await?;
+        sandbox.store_at(sandbox.server(), 1, sandbox.options()).migrate().await?;
         let pool = PgPoolOptions::new().max_connections(60).connect_lazy_with(sandbox.server());
         Ok(Arc::new(OutboxTables { sandbox, pool, zone: AtomicUsize::new(0) }))
     }
@@ -39,18 +38,12 @@ struct OutboxTables {
 
 const ZONES: [&str; 2] = ["Asia/Shanghai", "America/New_York"];
 
-impl OutboxTables {
-    fn sql(&self, sql: &str) -> AssertSqlSafe<String> {
-        AssertSqlSafe(sql.replace("{s}", self.sandbox.schema()))
-    }
-}
-
 #[async_trait]
 impl OutboxSandbox<PgOutbox> for OutboxTables {
     async fn store(&self) -> Result<PgOutbox, BoxError> {
         let zone = ZONES[self.zone.fetch_add(1, Ordering::Relaxed) % ZONES.len()];
         let server = self.sandbox.server().options([("TimeZone", zone)]);
-        Ok(self.sandbox.store_at(server, 6, self.sandbox.options()).await?.outbox())
+        Ok(self.sandbox.store_at(server, 6, self.sandbox.options()).outbox())
     }
 
     fn admin<'a>(&self, store: &'a PgOutbox) -> &'a dyn OutboxAdmin {
@@ -72,7 +65,7 @@ impl OutboxSandbox<PgOutbox> for OutboxTables {
     }
 
     async fn pass(&self, time: Duration) -> Result<(), BoxError> {
-        let sql = self.sql(
+        let sql = self.sandbox.sql(
             "UPDATE {s}.outbox_events SET next_attempt_at = next_attempt_at - make_interval(secs => $1), \
              locked_until = locked_until - make_interval(secs => $1), \
              published_at = published_at - make_interval(secs => $1)",
@@ -82,7 +75,7 @@ impl OutboxSandbox<PgOutbox> for OutboxTables {
     }
 
     async fn rows(&self) -> Result<Vec<Row>, BoxError> {
-        let sql = self.sql(
+        let sql = self.sandbox.sql(
             "SELECT event_id, status, attempts::bigint, claims::bigint, last_error \
              FROM {s}.outbox_events ORDER BY position",
         );
