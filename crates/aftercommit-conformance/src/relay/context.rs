@@ -9,6 +9,7 @@ use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use tokio::task::JoinHandle;
 
 use crate::broker::BrokerSandbox;
+use crate::faults::{FaultyBroker, Script};
 use crate::inbox::{TestRecorder, id, tick};
 use crate::outbox::{OutboxSandbox, Row};
 use crate::poll::Pacer;
@@ -64,7 +65,17 @@ impl<S: OutboxStore> TestContext<S> {
         self.start_on(relay, self.sandbox.connect().await?).await
     }
 
-    pub(crate) async fn start_on<O: OutboxStore>(
+    /// Starts a relay whose calls to the broker go through `script`.
+    pub(crate) async fn start_scripted<O: OutboxStore>(
+        &self,
+        relay: Relay<O>,
+        script: &Script,
+    ) -> Result<TestRelay, BoxError> {
+        let broker = FaultyBroker::new(self.sandbox.connect().await?, script.clone());
+        self.start_on(relay, Arc::new(broker)).await
+    }
+
+    async fn start_on<O: OutboxStore>(
         &self,
         relay: Relay<O>,
         broker: Arc<dyn Broker>,
@@ -104,6 +115,11 @@ impl<S: OutboxStore> TestContext<S> {
         self.until_all("every event to be published", |row| row.status == "published").await
     }
 
+    pub(crate) async fn until_published_without_refusals(&self) -> TestResult {
+        self.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
+            .await
+    }
+
     /// Consumes the queue, and returns its ids in order. Waits for at least `min`, then until no more arrive.
     pub(crate) async fn received(&self, min: usize) -> Result<Vec<String>, BoxError> {
         // With a large prefetch, a source that guarantees no order may have several requests in flight.
@@ -135,6 +151,14 @@ impl<S: OutboxStore> TestContext<S> {
         distinct.dedup();
         ensure!(distinct == expected, "expected {expected:?} in the queue, got {distinct:?}");
         Ok(received)
+    }
+
+    /// Checks that the queue contains each of these ids once, and no other.
+    pub(crate) async fn expect_received_once(&self, range: Range<usize>) -> TestResult {
+        let events = range.len();
+        let messages = self.expect_received(range).await?.len();
+        ensure!(messages == events, "{events} events became {messages} messages");
+        Ok(())
     }
 }
 

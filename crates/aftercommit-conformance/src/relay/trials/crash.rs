@@ -1,11 +1,10 @@
 //! Relays that crash, freeze or shut down.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_outbox::{OutboxStore, metric};
 
-use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::case::cases;
 use crate::relay::context::{LEASE, TestContext, TestRelay, TestResult, ensure, fast_relay};
 
@@ -29,10 +28,9 @@ async fn scripted<S: OutboxStore>(
     ctx: &TestContext<S>,
     script: &Script,
 ) -> Result<TestRelay, aftercommit_core::BoxError> {
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
     // One lane only: another lane's claim could be in flight at the crash and commit after the clock has advanced.
-    ctx.start_on(fast_relay(store).lanes(1), broker).await
+    ctx.start_scripted(fast_relay(store).lanes(1), script).await
 }
 
 async fn successor_publishes_everything_after_a_crash_at_any_step<S: OutboxStore>(

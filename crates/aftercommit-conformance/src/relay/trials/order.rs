@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Message};
 use aftercommit_outbox::{Event, Order, Orders, OutboxStore};
 
-use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::case::cases;
 use crate::inbox::id;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
@@ -33,9 +32,7 @@ async fn published_events_reach_the_queue_once<S: OutboxStore>(ctx: TestContext<
     relay.running.wake();
     ctx.until_published().await?;
     ctx.stop(relay).await?;
-    let received = ctx.expect_received(0..60).await?;
-    ensure!(received.len() == 60, "60 events became {} messages", received.len());
-    Ok(())
+    ctx.expect_received_once(0..60).await
 }
 
 /// Fifty writers hold transactions open for different times, some roll back, and the relay is replaced meanwhile.
@@ -151,9 +148,8 @@ async fn aggregate_order_survives_a_freeze_a_refusal_and_a_crash<S: OutboxStore>
         .at(Seam::Claim, Side::After, 0, Fault::Delay)
         .at_message("K-3", Seam::Publish, Side::Before, 0, Fault::Fail)
         .at_message("K-6", Seam::Publish, Side::After, 0, Fault::Crash);
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
-    let crashing = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
+    let crashing = ctx.start_scripted(fast_relay(store).lanes(1).batch(5).lease(HOUR), &script).await?;
     ctx.within("the relay to freeze", script.delayed()).await?;
 
     let other = ctx.start(ctx.relay().await?.batch(5)).await?;

@@ -1,12 +1,11 @@
 //! Outages, unresponsive destinations and lost responses.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_outbox::{OutboxStore, metric};
 
 use super::order::{expect_order, write};
-use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use crate::inbox::case::cases;
 use crate::inbox::id;
 use crate::outbox::Row;
@@ -37,8 +36,7 @@ async fn broker_outage_spends_no_attempt<S: OutboxStore>(ctx: TestContext<S>) ->
     ctx.within("the relay to report the broker down", until(|| !is_up("broker"))).await?;
     ensure!(is_up("database"), "a broker outage was reported as a database outage");
     ctx.sandbox.bring_up().await?;
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
-        .await?;
+    ctx.until_published_without_refusals().await?;
     ctx.within("the relay to report the broker up", until(|| is_up("broker"))).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..30).await.map(drop)
@@ -56,15 +54,13 @@ async fn stalled_destination_blocks_no_other<S: OutboxStore>(ctx: TestContext<S>
     let script = calls.fold(Script::record(), |script, (id, nth)| {
         script.at_message(id, Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
-    let relay = ctx.start_on(ctx.relay().await?.publish_within(PUBLISH_TIMEOUT), broker).await?;
+    let relay = ctx.start_scripted(ctx.relay().await?.publish_within(PUBLISH_TIMEOUT), &script).await?;
     let only_others_published = |row: &Row| row.id.starts_with("stalled") != (row.status == "published");
     ctx.until_all("only the other events to be published", only_others_published).await?;
     ctx.write_ids(30..40).await?;
     ctx.until_all("later events to be published", only_others_published).await?;
     script.release();
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
-        .await?;
+    ctx.until_published_without_refusals().await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..40).await.map(drop)
 }
@@ -78,9 +74,8 @@ async fn unconfirmed_events_block_only_their_own_aggregate<S: OutboxStore>(
     let script = stuck.iter().fold(Script::record(), |script, id| {
         script.at_message(id, Seam::Publish, Side::Before, 0, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let relay = ctx.relay().await?.publish_within(2 * NEVER).lease(3 * NEVER);
-    let relay = ctx.start_on(relay, broker).await?;
+    let relay = ctx.start_scripted(relay, &script).await?;
     let waits = |row: &Row| row.id.starts_with('K') || stuck.contains(&row.id);
     for begin in [0, 30, 60] {
         ctx.write_ids(begin..begin + 30).await?;
@@ -100,10 +95,8 @@ async fn lost_confirmation_causes_a_resend_with_the_same_id<S: OutboxStore>(
 ) -> TestResult {
     ctx.write_ids(0..10).await?;
     let script = Script::record().at(Seam::Publish, Side::After, 3, Fault::LoseAnswer);
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script));
-    let relay = ctx.start_on(ctx.relay().await?, broker).await?;
-    ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
-        .await?;
+    let relay = ctx.start_scripted(ctx.relay().await?, &script).await?;
+    ctx.until_published_without_refusals().await?;
     ctx.stop(relay).await?;
     let mut received = ctx.expect_received(0..10).await?;
     for number in 0..10 {
@@ -127,9 +120,7 @@ async fn transient_database_errors_lose_and_repeat_nothing<S: OutboxStore>(
     let taken_over = relay.metrics.count(metric::TAKEN_OVER, "");
     ctx.stop(relay).await?;
     ensure!(taken_over == 0, "{taken_over} takeovers were counted without a second relay");
-    let received = ctx.expect_received(0..10).await?;
-    ensure!(received.len() == 10, "10 events became {} messages", received.len());
-    Ok(())
+    ctx.expect_received_once(0..10).await
 }
 
 async fn lease_is_renewed_while_a_confirmation_is_pending<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -139,9 +130,8 @@ async fn lease_is_renewed_while_a_confirmation_is_pending<S: OutboxStore>(ctx: T
     let script = (0..100).fold(Script::record(), |script, nth| {
         script.at_message(&id(0), Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let relay = fast_relay(FaultyOutbox::new(ctx.database.store().await?, script.clone()));
-    let relay = ctx.start_on(relay.publish_within(deadline).lease(lease), broker).await?;
+    let relay = ctx.start_scripted(relay.publish_within(deadline).lease(lease), &script).await?;
     let is_renewed =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Renew, Side::After));
     ctx.within("the lease to be renewed", until(is_renewed)).await?;

@@ -29,9 +29,7 @@ async fn unroutable_events_are_published_once_the_route_is_restored<S: OutboxSto
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_published().await?;
     ctx.stop(relay).await?;
-    let received = ctx.expect_received(0..10).await?;
-    ensure!(received.len() == 10, "10 events became {} messages", received.len());
-    Ok(())
+    ctx.expect_received_once(0..10).await
 }
 
 /// A second consumer is bound too, so the broker would confirm the publishes.
