@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use super::{Broken, BrokenOutbox, SharedState};
+use crate::forward::forward;
 use crate::outbox::sandbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 
 /// A fixture whose outbox stores have one defect.
@@ -42,42 +43,33 @@ struct BrokenSandbox<S: OutboxStore> {
     shared: Arc<Mutex<SharedState>>,
 }
 
-#[async_trait]
-impl<S: OutboxStore> OutboxSandbox<BrokenOutbox<S>> for BrokenSandbox<S> {
-    async fn store(&self) -> Result<BrokenOutbox<S>, BoxError> {
-        let (sandbox, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
-        Ok(BrokenOutbox {
-            inner: self.inner.store().await?,
-            broken: self.broken,
-            sandbox,
-            shared,
-            reading: tokio::sync::Mutex::default(),
-        })
+forward! {
+    [impl<S: OutboxStore> OutboxSandbox<BrokenOutbox<S>> for BrokenSandbox<S>] {
+        async fn store(&self) -> Result<BrokenOutbox<S>, BoxError> {
+            let (sandbox, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
+            Ok(BrokenOutbox {
+                inner: self.inner.store().await?,
+                broken: self.broken,
+                sandbox,
+                shared,
+                reading: tokio::sync::Mutex::default(),
+            })
+        }
+
+        fn admin<'a>(&self, store: &'a BrokenOutbox<S>) -> &'a dyn OutboxAdmin {
+            self.inner.admin(&store.inner)
+        }
+
+        async fn writer(&self, in_transaction: bool) -> Result<Box<dyn Writer<BrokenOutbox<S>>>, BoxError> {
+            Ok(Box::new(WriterAdapter(self.inner.writer(in_transaction).await?)))
+        }
     }
 
-    fn admin<'a>(&self, store: &'a BrokenOutbox<S>) -> &'a dyn OutboxAdmin {
-        self.inner.admin(&store.inner)
-    }
-
-    async fn writer(&self, in_transaction: bool) -> Result<Box<dyn Writer<BrokenOutbox<S>>>, BoxError> {
-        Ok(Box::new(WriterAdapter(self.inner.writer(in_transaction).await?)))
-    }
-
-    async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
-        self.inner.insert(destination, payload, headers).await
-    }
-
-    async fn pass(&self, time: Duration) -> Result<(), BoxError> {
-        self.inner.pass(time).await
-    }
-
-    async fn rows(&self) -> Result<Vec<Row>, BoxError> {
-        self.inner.rows().await
-    }
-
-    async fn tear_down(&self) -> Result<(), BoxError> {
-        self.inner.tear_down().await
-    }
+    to self.inner;
+    async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError>;
+    async fn pass(&self, time: Duration) -> Result<(), BoxError>;
+    async fn rows(&self) -> Result<Vec<Row>, BoxError>;
+    async fn tear_down(&self) -> Result<(), BoxError>;
 }
 
 /// Adapts a writer to the wrapped store's type.

@@ -7,6 +7,7 @@ use aftercommit_inbox::driver::Session;
 use async_trait::async_trait;
 
 use super::{Broken, BrokenStore};
+use crate::forward::forward;
 use crate::store::fixture::{Ability, StoreFixture};
 use crate::store::sandbox::{Act, Attempts, Lost, StoreSandbox};
 
@@ -52,72 +53,51 @@ impl<S: InboxStore> BrokenSandbox<S> {
     }
 }
 
-#[async_trait]
-impl<S: InboxStore> StoreSandbox<BrokenStore<S>> for BrokenSandbox<S> {
-    async fn store(&self, connections: u32) -> Result<BrokenStore<S>, BoxError> {
-        Ok(self.wrap(self.inner.store(connections).await?))
-    }
+forward! {
+    [impl<S: InboxStore> StoreSandbox<BrokenStore<S>> for BrokenSandbox<S>] {
+        async fn store(&self, connections: u32) -> Result<BrokenStore<S>, BoxError> {
+            Ok(self.wrap(self.inner.store(connections).await?))
+        }
 
-    async fn migrate(&self, store: &BrokenStore<S>) -> Result<(), BoxError> {
-        let migrated = self.inner.migrate(&store.inner).await;
-        match self.broken {
-            Broken::MigratesBlindly => Ok(()),
-            Broken::MigratesAnew => {
-                migrated?;
-                delete_one_record(self.inner.as_ref(), &store.inner).await
+        async fn migrate(&self, store: &BrokenStore<S>) -> Result<(), BoxError> {
+            let migrated = self.inner.migrate(&store.inner).await;
+            match self.broken {
+                Broken::MigratesBlindly => Ok(()),
+                Broken::MigratesAnew => {
+                    migrated?;
+                    delete_one_record(self.inner.as_ref(), &store.inner).await
+                }
+                _ => migrated,
             }
-            _ => migrated,
+        }
+
+        async fn unsafe_stores(&self) -> Result<Vec<(&'static str, BrokenStore<S>)>, BoxError> {
+            let stores = self.inner.unsafe_stores().await?;
+            Ok(stores.into_iter().map(|(setting, store)| (setting, self.wrap(store))).collect())
+        }
+
+        async fn losing(&self, lost: Lost) -> Result<BrokenStore<S>, BoxError> {
+            Ok(self.wrap(self.inner.losing(lost).await?))
+        }
+
+        fn patience(&self) -> Duration {
+            match self.broken {
+                // Tests time out under this defect, so wait less, but long enough for the others on a busy machine.
+                Broken::KeepsDropped => Duration::from_secs(10),
+                _ => self.inner.patience(),
+            }
         }
     }
 
-    async fn act(&self, db: &mut S::Connection, act: Act<'_>) -> Result<(), BoxError> {
-        self.inner.act(db, act).await
-    }
-
-    async fn effects(&self) -> Result<Vec<String>, BoxError> {
-        self.inner.effects().await
-    }
-
-    async fn claims(&self) -> Result<Vec<(String, String)>, BoxError> {
-        self.inner.claims().await
-    }
-
-    async fn attempts(&self) -> Result<Vec<Attempts>, BoxError> {
-        self.inner.attempts().await
-    }
-
-    async fn open_transactions(&self) -> Result<usize, BoxError> {
-        self.inner.open_transactions().await
-    }
-
-    async fn unsafe_stores(&self) -> Result<Vec<(&'static str, BrokenStore<S>)>, BoxError> {
-        let stores = self.inner.unsafe_stores().await?;
-        Ok(stores.into_iter().map(|(setting, store)| (setting, self.wrap(store))).collect())
-    }
-
-    async fn pretend_newer(&self) -> Result<(), BoxError> {
-        self.inner.pretend_newer().await
-    }
-
-    async fn kill(&self) -> Result<(), BoxError> {
-        self.inner.kill().await
-    }
-
-    async fn losing(&self, lost: Lost) -> Result<BrokenStore<S>, BoxError> {
-        Ok(self.wrap(self.inner.losing(lost).await?))
-    }
-
-    async fn tear_down(&self) -> Result<(), BoxError> {
-        self.inner.tear_down().await
-    }
-
-    fn patience(&self) -> Duration {
-        match self.broken {
-            // Tests time out under this defect, so wait less, but long enough for the others on a busy machine.
-            Broken::KeepsDropped => Duration::from_secs(10),
-            _ => self.inner.patience(),
-        }
-    }
+    to self.inner;
+    async fn act(&self, db: &mut S::Connection, act: Act<'_>) -> Result<(), BoxError>;
+    async fn effects(&self) -> Result<Vec<String>, BoxError>;
+    async fn claims(&self) -> Result<Vec<(String, String)>, BoxError>;
+    async fn attempts(&self) -> Result<Vec<Attempts>, BoxError>;
+    async fn open_transactions(&self) -> Result<usize, BoxError>;
+    async fn pretend_newer(&self) -> Result<(), BoxError>;
+    async fn kill(&self) -> Result<(), BoxError>;
+    async fn tear_down(&self) -> Result<(), BoxError>;
 }
 
 /// Models a migration that recreates a table.
