@@ -99,29 +99,17 @@ impl ConsumerControl for Tables {
 
     async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError> {
         let instance = instance.clone();
-        self.0
-            .session()
-            .await?
-            .autocommit("recording a heartbeat", move |db| heartbeat(db, instance.clone()))
-            .await
+        self.0.autocommit("recording a heartbeat", move |db| heartbeat(db, instance.clone())).await
     }
 
     async fn deregister(&self, instance: &Instance) -> Result<(), StoreError> {
         let key = key_of(instance);
-        self.0
-            .session()
-            .await?
-            .autocommit("deregistering an instance", move |db| db.instances.delete(&key))
-            .await
+        self.0.autocommit("deregistering an instance", move |db| db.instances.delete(&key)).await
     }
 
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError> {
         let activity = activity.clone();
-        self.0
-            .session()
-            .await?
-            .autocommit("recording the activity", move |db| record_activity(db, activity.clone()))
-            .await
+        self.0.autocommit("recording the activity", move |db| record_activity(db, activity.clone())).await
     }
 
     async fn record_success(
@@ -135,7 +123,7 @@ impl ConsumerControl for Tables {
             let began = db.ago(age);
             db.successes.upsert(&key, began, |latest| *latest = began.max(*latest))
         };
-        self.0.session().await?.autocommit("recording a success", record).await
+        self.0.autocommit("recording a success", record).await
     }
 
     async fn last_success(

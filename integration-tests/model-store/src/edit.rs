@@ -52,7 +52,7 @@ impl ModelStore {
     /// # Cancel safety
     /// The change is atomic.
     pub async fn apply_edit(&self, edit: Edit) -> Result<(), StoreError> {
-        self.session().await?.autocommit("editing the tables", move |db| apply(db, &edit)).await
+        self.autocommit("editing the tables", move |db| apply(db, &edit)).await
     }
 }
 

@@ -104,7 +104,7 @@ impl LeaseStore for ModelStore {
             let end = db.after(duration);
             db.leases.update_if(&key, |lease| lease.token == token, |lease| lease.expires_at = end)
         };
-        self.session().await?.autocommit("renewing a lease", renew).await
+        self.autocommit("renewing a lease", renew).await
     }
 
     async fn release_lease(

@@ -54,10 +54,7 @@ fn prune_attempts(db: &mut Engine, prune: &Prune) -> Executed<u64> {
 impl RetentionStore for ModelStore {
     async fn record_progress(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
         let report = report.clone();
-        self.session()
-            .await?
-            .autocommit("recording the source's progress", move |db| progress::record(db, &report))
-            .await
+        self.autocommit("recording the source's progress", move |db| progress::record(db, &report)).await
     }
 
     async fn progress(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {

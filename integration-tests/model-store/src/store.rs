@@ -112,6 +112,14 @@ impl ModelStore {
         self.session().await?.change(name, statements).await
     }
 
+    pub(crate) async fn autocommit<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        statements: impl Statements<T>,
+    ) -> Result<T, StoreError> {
+        self.session().await?.autocommit(name, statements).await
+    }
+
     pub(crate) async fn change_durably<T: Send + 'static>(
         &self,
         name: &'static str,
