@@ -167,7 +167,6 @@ async fn start(
             routes: routes.as_deref(),
             settings: &worker.settings,
             retention: shared.consumer.retention_age(),
-            rebuild_obstacle: worker.settings.rebuild_obstacle.clone(),
         };
         startup.compare(&*shared.broker, (index, subscription), details).await?;
         let opened = if worker.health.pause.any() { None } else { Some(worker.open().await?) };

@@ -30,7 +30,6 @@ pub(crate) struct Details<'a> {
     pub(crate) routes: Option<&'a [String]>,
     pub(crate) settings: &'a Settings,
     pub(crate) retention: Option<std::time::Duration>,
-    pub(crate) rebuild_obstacle: Option<String>,
 }
 
 impl Startup {
@@ -152,7 +151,7 @@ fn started(
         original_source: before.original_source.clone(),
         consumer_sources: before.consumer_sources.clone(),
         retention: details.retention,
-        rebuild_obstacle: details.rebuild_obstacle,
+        rebuild_obstacle: details.settings.rebuild_obstacle.clone(),
         broker_names: broker.identity().names,
         stores_failures: !subscription.has_failures_at_broker(),
         is_ordered: subscription.requires_order,
