@@ -78,7 +78,7 @@ pub mod dead_letters {
         StatsBuilder, retry_conflicts,
     };
     pub use crate::dead_letters::summary::{Incomplete, Summary};
-    pub use crate::dead_letters::taking::{Replayed, Taken, Taking};
+    pub use crate::dead_letters::taking::Taking;
 }
 
 /// Deletes old inbox records.

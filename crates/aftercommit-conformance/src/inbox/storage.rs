@@ -6,7 +6,9 @@ use std::time::Duration;
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Message, Subscription};
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, DeadLetters, Query, StoredFailures};
+use aftercommit_inbox::dead_letters::{
+    Bulk, DeadLetter, DeadLetterFilter, DeadLetters, Query, StoredFailures,
+};
 use tokio::time::Instant;
 
 use super::context::{TestContext, TestResult, ensure};
@@ -64,15 +66,14 @@ impl<S: InboxStore> TestContext<S> {
     ) -> Result<Vec<String>, BoxError> {
         let mut ids = Vec::new();
         if subscription.has_failures_at_broker() {
-            let dead_letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
-            let mut scan =
-                dead_letters.idle_timeout(self.sandbox.patience()).take(&DeadLetterFilter::new()).await?;
-            for _ in 0..count {
-                let taken = scan.next().await?.ok_or("a dead letter is missing")?;
-                ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
-                taken.replay().await?;
-            }
-            scan.close().await?;
+            let dead_letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone())
+                .idle_timeout(self.sandbox.patience());
+            let filter = DeadLetterFilter::new().limit(count);
+            let record = |dead_letter: &DeadLetter, _, _: &_| {
+                ids.extend(dead_letter.message_id.as_ref().map(ToString::to_string));
+            };
+            let summary = dead_letters.run(&filter, &Bulk::replay(), record).await?;
+            ensure!(summary.replayed == count as u64, "expected {count} replays, got {summary:?}");
         } else {
             let id = |dead_letter: &Message| {
                 dead_letter.headers.get(header::MESSAGE_ID)?.as_str().map(str::to_owned)

@@ -1,13 +1,14 @@
 //! Replays or discards all selected dead letters, in batches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use aftercommit_core::Message;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::taking::fingerprint;
 use super::{
     DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, Incomplete, MAX_BATCH, Objection, Outcome,
     Seen, Summary, Taking, pipeline,
@@ -179,7 +180,7 @@ impl Taking {
         progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
-        let mut run = Run { taking: self, bulk, summary, blocked: BTreeSet::new() };
+        let mut run = Run { taking: self, bulk, summary, blocked: BTreeSet::new(), replayed: HashSet::new() };
         let processed = run.process(progress).await;
         let Run { taking, summary, .. } = run;
         let end = taking.end();
@@ -197,6 +198,8 @@ struct Run<'a> {
     bulk: &'a Bulk,
     summary: Summary,
     blocked: BTreeSet<Vec<u8>>,
+    /// The [`fingerprint`] of each replayed message.
+    replayed: HashSet<u64>,
 }
 
 impl Run<'_> {
@@ -239,9 +242,9 @@ impl Run<'_> {
         };
         let plan = batch.iter().zip(objections).map(|(Seen { letter: dead_letter, message }, objection)| {
             let fingerprint = fingerprint(dead_letter, message);
-            let objection = self.taking.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
+            let objection = self.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
             let outcome = self.bulk.decide(objection, dead_letter.ordering_key.clone(), &mut self.blocked);
-            self.taking.replayed.extend(matches!(outcome, Outcome::Replayed).then_some(fingerprint));
+            self.replayed.extend(matches!(outcome, Outcome::Replayed).then_some(fingerprint));
             outcome
         });
         Ok(plan.collect())
@@ -302,4 +305,14 @@ impl Run<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// Identifies a message within one run. After a hash collision, the second message only waits for a later run.
+fn fingerprint(dead_letter: &DeadLetter, message: &Message) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    match &dead_letter.message_id {
+        Some(id) => id.hash(&mut hasher),
+        None => (&message.body, &message.key).hash(&mut hasher),
+    }
+    hasher.finish()
 }

@@ -14,7 +14,7 @@ pub enum Objection {
     /// The inbox has no record of the id, but the dead letter is older than the inbox's retention or has no timestamp.
     /// If the message was handled since, a replay would handle it twice.
     Forgotten,
-    /// The same [`Taking`](super::Taking) has already replayed this message: it failed again, or this is a copy.
+    /// The same run has already replayed this message: it failed again, or this is a copy.
     Again,
     /// A [bulk replay](super::DeadLetters::run) kept an earlier dead letter of the same key, which this one would overtake.
     Blocked,

@@ -1,69 +1,33 @@
-use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::{ordering_key, remove_diagnostics};
-use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
+use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Settlement};
 use futures_util::future::join_all;
 
 use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
-use super::{
-    BATCH_BYTES, DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, MAX_BATCH, Objection, Seen,
-};
+use super::{BATCH_BYTES, DeadLetter, DeadLetterError, DeadLetterFilter, DeadLetters, MAX_BATCH, Seen};
 use crate::evidence::{Evidence, EvidenceKind, settle};
 
-/// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
+/// A scan that removes dead letters, in a [bulk run](Self::run) or a [transfer](Self::transfer). Skipped dead letters remain queued.
 pub struct Taking {
     pub(super) dead_letters: DeadLetters,
     pub(super) publisher: Box<dyn Publisher>,
     reader: Reader,
-    /// The deliveries behind the latest [`Taken`] or batch.
+    /// The deliveries behind the latest batch.
     current: Vec<Entry>,
     /// Only on brokers that store an offset.
     skipped: Option<Skipped>,
-    /// The [`fingerprint`] of each replayed message.
-    pub(super) replayed: HashSet<u64>,
-}
-
-/// The current dead letter of a [`Taking`]. Dropping it leaves the dead letter queued.
-pub struct Taken<'a> {
-    taking: &'a mut Taking,
-    /// Its diagnostics.
-    pub letter: DeadLetter,
-    /// Its message, including the dead-letter headers.
-    pub message: Arc<Message>,
-}
-
-/// The result of a replay.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Replayed {
-    /// The message was published to its consumer, and the dead letter was removed.
-    Sent(Receipt),
-    /// The dead letter remains queued, for this reason.
-    Kept(Objection),
 }
 
 impl Taking {
-    /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
-    ///
-    /// # Errors
-    /// [`DeadLetterError::Away`], [`DeadLetterError::Stalled`], [`DeadLetterError::Source`].
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<Taken<'_>>, DeadLetterError> {
-        let next = self.next_batch(1).await?.pop();
-        Ok(next.map(|seen| Taken { taking: self, letter: seen.letter, message: seen.message }))
-    }
-
     /// Passes all remaining matches to `store` in batches, in order, and returns their number. A batch is removed from the
     /// broker once `store` returns `Ok`, which must mean that it is committed elsewhere.
     ///
     /// # Errors
-    /// The error of `store`, those of [`next`](Self::next), [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`]. The last
-    /// batch may be both stored and queued, so storing must be idempotent.
+    /// The error of `store`, those of [`Browsing::next`](super::Browsing::next), [`DeadLetterError::NotMoved`] or
+    /// [`DeadLetterError::NotSettled`]. The last batch may be both stored and queued, so storing must be idempotent.
     ///
     /// # Cancel safety
     /// Cancelling has the same effect as an error.
@@ -80,7 +44,9 @@ impl Taking {
             }
             self.check_held()?;
             store(batch).await?;
-            self.remove_all(EvidenceKind::Stored).await?;
+            for acked in self.remove(vec![Some(EvidenceKind::Stored); count]).await {
+                acked?;
+            }
             total += count as u64;
         }
     }
@@ -174,10 +140,6 @@ impl Taking {
         Ok(inbox.reset(replay, discard).await?)
     }
 
-    async fn remove_all(&mut self, removal: EvidenceKind) -> Result<(), DeadLetterError> {
-        self.remove(vec![Some(removal); self.current.len()]).await.into_iter().collect()
-    }
-
     async fn move_before(&mut self, rank: u64) -> Result<(), DeadLetterError> {
         let Some(skipped) = &mut self.skipped else { return Ok(()) };
         skipped.move_before(rank, &*self.publisher, &mut self.reader).await
@@ -217,84 +179,8 @@ impl Taking {
     }
 }
 
-impl Taken<'_> {
-    /// Returns the known reason not to replay this dead letter, if any. Changes nothing.
-    ///
-    /// # Errors
-    /// [`DeadLetterError::Store`] if the inbox query fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn objection(&mut self) -> Result<Option<Objection>, DeadLetterError> {
-        if self.was_replayed() {
-            return Ok(Some(Objection::Again));
-        }
-        let DeadLetters { inbox: Some(inbox), retention, .. } = &self.taking.dead_letters else {
-            return Ok(None);
-        };
-        Ok(inbox.objections(&[&self.letter], *retention).await?.pop().flatten())
-    }
-
-    /// Replays the message, unless there is an [`Objection`].
-    ///
-    /// Resets its attempts and publishes it only to the consumer that dead-lettered it. The dead letter is removed once
-    /// the broker has confirmed the publish.
-    ///
-    /// # Errors
-    /// [`DeadLetterError::Store`], [`DeadLetterError::NotSent`], [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`].
-    /// The dead letter remains queued, and the consumer may still receive the message.
-    ///
-    /// # Cancel safety
-    /// Cancelling has the same effect as an error. Skipped dead letters are held until the [`Taking`] is closed.
-    pub async fn replay(mut self) -> Result<Replayed, DeadLetterError> {
-        match self.objection().await? {
-            Some(objection) => Ok(Replayed::Kept(objection)),
-            None => self.send().await,
-        }
-    }
-
-    /// Like [`replay`](Self::replay), but only [`Objection::Again`] prevents it.
-    ///
-    /// The consumer skips a message that has an inbox record. One whose record was pruned may be **handled twice**.
-    ///
-    /// # Errors
-    /// As [`replay`](Self::replay).
-    ///
-    /// # Cancel safety
-    /// As [`replay`](Self::replay).
-    pub async fn replay_anyway(self) -> Result<Replayed, DeadLetterError> {
-        if self.was_replayed() { Ok(Replayed::Kept(Objection::Again)) } else { self.send().await }
-    }
-
-    /// Deletes the dead letter without replaying its message. With an inbox, also deletes its attempts and lease.
-    ///
-    /// # Errors
-    /// [`DeadLetterError::Store`], [`DeadLetterError::NotMoved`] or [`DeadLetterError::NotSettled`]. The dead letter remains queued.
-    ///
-    /// # Cancel safety
-    /// If cancelled, the dead letter may or may not have been deleted.
-    pub async fn discard(self) -> Result<(), DeadLetterError> {
-        self.taking.prepare(&[], &[&self.letter]).await?;
-        self.taking.remove_all(EvidenceKind::Discarded).await
-    }
-
-    fn was_replayed(&self) -> bool {
-        self.taking.replayed.contains(&fingerprint(&self.letter, &self.message))
-    }
-
-    async fn send(self) -> Result<Replayed, DeadLetterError> {
-        let Self { taking, letter: dead_letter, message } = self;
-        taking.prepare(&[&dead_letter], &[]).await?;
-        taking.replayed.insert(fingerprint(&dead_letter, &message));
-        let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
-        let receipt = sent.map_err(DeadLetterError::NotSent)?;
-        taking.remove_all(EvidenceKind::Published(receipt.clone())).await?;
-        Ok(Replayed::Sent(receipt))
-    }
-}
-
 impl DeadLetters {
-    /// Starts a scan in which each dead letter can be replayed or discarded.
+    /// Starts a scan that can remove dead letters.
     ///
     /// # Errors
     /// [`DeadLetterError::Broker`] if the dead letters cannot be opened, or [`DeadLetterError::Store`] if the inbox check
@@ -311,7 +197,7 @@ impl DeadLetters {
         let reader = self.open(filter, usize::MAX).await?;
         let skipped = (reader.capabilities().settlement == Settlement::UpTo)
             .then(|| Skipped::new(self.broker.dead_letter(&self.subscription)));
-        Ok(Taking { dead_letters, publisher, reader, current: Vec::new(), skipped, replayed: HashSet::new() })
+        Ok(Taking { dead_letters, publisher, reader, current: Vec::new(), skipped })
     }
 
     /// Builds the message to replay, without the dead-letter headers.
@@ -333,24 +219,8 @@ impl DeadLetters {
     }
 }
 
-/// Identifies a message within one scan. After a hash collision, the second message only waits for a later scan.
-pub(super) fn fingerprint(dead_letter: &DeadLetter, message: &Message) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    match &dead_letter.message_id {
-        Some(id) => id.hash(&mut hasher),
-        None => (&message.body, &message.key).hash(&mut hasher),
-    }
-    hasher.finish()
-}
-
 impl std::fmt::Debug for Taking {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Taking").field("end", &self.end()).finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for Taken<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Taken").field("letter", &self.letter).finish_non_exhaustive()
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{Broker, FailureClass, PublishError, Redelivered, Redelivery, SettleError};
-use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, DeadLetters};
 use aftercommit_memory::driver::{Activity, Change, Distribution, Loss, QueueKind};
 
 use crate::support::{MODES, ack, broker, id, join, message, order, publish, receive, subscription};
@@ -89,11 +89,7 @@ async fn replay_delivers_the_selected_dead_letters_and_keeps_the_others() {
         };
         publish(&broker, ["z1", "a1", "z2", "a2"].map(dead_letter)).await;
         let dead_letters = DeadLetters::new(Arc::new(broker.connect()), subscription());
-        let mut taking = dead_letters.take(&DeadLetterFilter::new().key("a")).await.unwrap();
-        while let Some(taken) = taking.next().await.unwrap() {
-            taken.replay().await.unwrap();
-        }
-        taking.close().await.unwrap();
+        dead_letters.run(&DeadLetterFilter::new().key("a"), &Bulk::replay(), |_, _, _| {}).await.unwrap();
         let (_, mut source) = join(&broker).await;
         for delivery in receive(&mut source, ["a1", "a2"]).await {
             ack(delivery).await.unwrap();

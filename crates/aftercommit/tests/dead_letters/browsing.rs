@@ -5,7 +5,7 @@ use aftercommit::inbox::driver::dead_letters::{Browsing, End};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, FailureClass};
 
-use crate::fixture::{DEAD, broker, content, dead_letter_all, dead_letters, ids, remaining_ids};
+use crate::fixture::{DEAD, broker, content, dead_letter_all, dead_letters, dry_run, ids};
 
 async fn seen(browsing: &mut Browsing) -> Vec<String> {
     let mut ids = Vec::new();
@@ -32,18 +32,11 @@ async fn reading_changes_nothing() {
         (DeadLetterFilter::new().message_id("b"), &["b"], End::Silence),
         (DeadLetterFilter::new().message_id("c"), &[], End::Silence),
     ] {
+        let expected: (Vec<String>, _) = (expected.iter().map(ToString::to_string).collect(), Some(end));
         let mut browsing = dead_letters(&broker).browse(&filter).await.unwrap();
-        assert_eq!(
-            (seen(&mut browsing).await, browsing.end()),
-            (expected.iter().map(ToString::to_string).collect(), Some(end))
-        );
+        assert_eq!((seen(&mut browsing).await, browsing.end()), expected);
         browsing.close().await.unwrap();
-        let mut taking = dead_letters(&broker).take(&filter).await.unwrap();
-        assert_eq!(
-            (remaining_ids(&mut taking).await, taking.end()),
-            (expected.iter().map(ToString::to_string).collect(), Some(end))
-        );
-        taking.close().await.unwrap();
+        assert_eq!(dry_run(&dead_letters(&broker), &filter).await, expected);
     }
     let after = content(&broker, DEAD).await;
     assert!(before.iter().zip(&after).all(|(one, other)| one.headers == other.headers), "{after:?}");

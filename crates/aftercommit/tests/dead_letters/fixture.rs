@@ -1,14 +1,17 @@
 //! A consumer's queue, and its dead letters.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit::core::RetryPolicy;
 use aftercommit::core::driver::Diagnostics;
 use aftercommit::core::driver::dead_letter::ordering_key;
-use aftercommit::inbox::driver::dead_letters::Taking;
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetter, DeadLetterFilter, Outcome};
+use aftercommit::inbox::driver::dead_letters::End;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
 use aftercommit::{Broker, DeadLetters, Destination, FailureClass, Message, Outgoing, Subscription};
+use tokio::sync::mpsc;
 
 pub(crate) const QUEUE: &str = "orders";
 pub(crate) const DEAD: &str = "orders.billing.dead";
@@ -86,11 +89,44 @@ pub(crate) async fn ids(broker: &MemoryBroker, queue: &str) -> Vec<String> {
     ids
 }
 
-/// The ids of the remaining dead letters.
-pub(crate) async fn remaining_ids(taking: &mut Taking) -> Vec<String> {
+/// The ids that a dry run selects, and why it ends.
+pub(crate) async fn dry_run(
+    dead_letters: &DeadLetters,
+    filter: &DeadLetterFilter,
+) -> (Vec<String>, Option<End>) {
     let mut ids = Vec::new();
-    while let Some(taken) = taking.next().await.unwrap() {
-        ids.push(taken.letter.message_id.as_ref().map_or("-", |id| id.as_str()).to_owned());
-    }
-    ids
+    let record =
+        |dead_letter: &DeadLetter, _, _: &_| ids.push(dead_letter.message_id.as_ref().unwrap().to_string());
+    let summary = dead_letters.run(filter, &Bulk::replay().dry_run(true), record).await.unwrap();
+    (ids, summary.end)
+}
+
+/// A replay in batches of one, a second apart.
+pub(crate) fn one_at_a_time() -> Bulk {
+    Bulk::replay().rate(NonZeroU32::MIN)
+}
+
+/// Replays one dead letter at a time, and runs `after_replay` before the next. Returns the outcomes.
+pub(crate) async fn replay_each(
+    dead_letters: &DeadLetters,
+    filter: &DeadLetterFilter,
+    after_replay: impl AsyncFn(DeadLetter),
+) -> Vec<Outcome> {
+    let (sender, mut reports) = mpsc::unbounded_channel();
+    let report = move |dead_letter: &DeadLetter, outcome: Outcome, _: &_| {
+        sender.send((dead_letter.clone(), outcome)).unwrap();
+    };
+    let mut outcomes = Vec::new();
+    let observe = async {
+        while let Some((dead_letter, outcome)) = reports.recv().await {
+            if matches!(outcome, Outcome::Replayed) {
+                after_replay(dead_letter).await;
+            }
+            outcomes.push(outcome);
+        }
+    };
+    let bulk = one_at_a_time();
+    let (ran, ()) = tokio::join!(dead_letters.run(filter, &bulk, report), observe);
+    ran.unwrap();
+    outcomes
 }

@@ -1,13 +1,14 @@
 //! Replays that are checked against the inbox.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit::inbox::InboxStore;
-use aftercommit::inbox::dead_letters::{Bulk, DeadLetterFilter, Outcome};
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetterFilter, IfHandled, Outcome};
 use aftercommit::inbox::driver::Session;
-use aftercommit::inbox::driver::dead_letters::{Objection, Replayed};
+use aftercommit::inbox::driver::dead_letters::Objection;
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 use test_support::until::{TIMEOUT, until};
 
 use crate::fixture::{
-    DEAD, QUEUE, broker, dead_letter_all, dead_letter_of, dead_letters, keyed, subscription,
+    DEAD, QUEUE, broker, content, dead_letter_all, dead_letter_of, dead_letters, keyed, subscription,
 };
 
 struct Shop {
@@ -70,6 +71,13 @@ impl Shop {
     }
 }
 
+/// Runs `bulk` on all dead letters.
+async fn run(dead_letters: DeadLetters, bulk: Bulk) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    dead_letters.run(&DeadLetterFilter::new(), &bulk, |_, outcome, _| outcomes.push(outcome)).await.unwrap();
+    outcomes
+}
+
 /// A message is applied once however often it is replayed, and a redundant replay is reported.
 #[tokio::test]
 async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
@@ -81,11 +89,8 @@ async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
     shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
     fixed.store(true, Ordering::SeqCst);
-    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
-    let taken = taking.next().await.unwrap().unwrap();
-    let copy = (*taken.message).clone();
-    assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
-    taking.close().await.unwrap();
+    let copy = Message::clone(&content(&shop.broker, DEAD).await[0]);
+    assert_matches!(run(shop.dead_letters(), Bulk::replay()).await[..], [Outcome::Replayed]);
     shop.until("applied", async || shop.effects().await == 1 && depth(QUEUE).await == 0).await;
 
     // The state after a crash between publish and acknowledgement.
@@ -93,17 +98,10 @@ async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
         .publish(aftercommit::Outgoing::new(shop.broker.dead_letter(&subscription()), copy))
         .await
         .unwrap();
-    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
-    let taken = taking.next().await.unwrap().unwrap();
-    assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Applied));
-    taking.close().await.unwrap();
+    assert_matches!(run(shop.dead_letters(), Bulk::replay()).await[..], [Outcome::Kept(Objection::Applied)]);
     assert_eq!(depth(DEAD).await, 1);
-    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
-    assert!(matches!(
-        taking.next().await.unwrap().unwrap().replay_anyway().await.unwrap(),
-        Replayed::Sent(_)
-    ));
-    taking.close().await.unwrap();
+    let anyway = Bulk::replay().if_handled(IfHandled::Replay);
+    assert_matches!(run(shop.dead_letters(), anyway).await[..], [Outcome::Replayed]);
     shop.until("skipped", async || depth(QUEUE).await == 0).await;
     assert_eq!((shop.effects().await, depth(DEAD).await), (1, 0));
     consumer.until(async {}).await.unwrap();
@@ -119,14 +117,9 @@ async fn dead_letter_older_than_the_retention_is_kept() {
         .publish(dead_letter_of(&message, FailureClass::Crash, Duration::from_secs(3600)))
         .await
         .unwrap();
-    let mut taking =
-        shop.dead_letters().retention(Duration::from_secs(600)).take(&DeadLetterFilter::new()).await.unwrap();
-    let taken = taking.next().await.unwrap().unwrap();
-    assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Forgotten));
-    taking.close().await.unwrap();
-    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
-    assert!(matches!(taking.next().await.unwrap().unwrap().replay().await.unwrap(), Replayed::Sent(_)));
-    taking.close().await.unwrap();
+    let short_retention = shop.dead_letters().retention(Duration::from_secs(600));
+    assert_matches!(run(short_retention, Bulk::replay()).await[..], [Outcome::Kept(Objection::Forgotten)]);
+    assert_matches!(run(shop.dead_letters(), Bulk::replay()).await[..], [Outcome::Replayed]);
 }
 
 /// Attempt counts left over from dead-lettering would end the replay at its first failure.
@@ -139,11 +132,7 @@ async fn replay_resets_the_attempt_count() {
     for count in 1..=3 {
         assert_eq!(session.record_failure(&consumer, &id, "unavailable").await.unwrap().count, count);
     }
-    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
-    let mut taken = taking.next().await.unwrap().unwrap();
-    assert_eq!(taken.objection().await.unwrap(), None);
-    taken.replay().await.unwrap();
-    taking.close().await.unwrap();
+    assert_matches!(run(shop.dead_letters(), Bulk::replay()).await[..], [Outcome::Replayed]);
     assert_eq!(session.record_failure(&consumer, &id, "unavailable").await.unwrap().count, 1);
 }
 
@@ -163,14 +152,8 @@ async fn kept_dead_letter_blocks_its_key(is_derived: bool) {
             .await
             .unwrap();
     }
-    let (dead_letters, mut outcomes) = (shop.dead_letters().retention(Duration::from_secs(600)), Vec::new());
-    dead_letters
-        .run(&DeadLetterFilter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome))
-        .await
-        .unwrap();
-    let is_expected = matches!(
-        outcomes[..],
+    assert_matches!(
+        run(shop.dead_letters().retention(Duration::from_secs(600)), Bulk::replay()).await[..],
         [Outcome::Kept(Objection::Forgotten), Outcome::Kept(Objection::Blocked), Outcome::Replayed]
     );
-    assert!(is_expected, "{outcomes:?}");
 }

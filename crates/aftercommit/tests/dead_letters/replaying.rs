@@ -1,14 +1,20 @@
-//! Replaying and discarding single dead letters.
+//! What a replay or a discard changes.
+
+use std::assert_matches;
 
 use aftercommit::core::{HeaderValue, Headers};
-use aftercommit::inbox::dead_letters::DeadLetterFilter;
-use aftercommit::inbox::driver::dead_letters::{End, Objection, Replayed};
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetter, DeadLetterFilter, Outcome};
+use aftercommit::inbox::driver::dead_letters::{End, Objection, Summary};
 use aftercommit::memory::Time;
-use aftercommit::{Broker, FailureClass, Message, Subscription};
+use aftercommit::{Broker, DeadLetters, FailureClass, Message, Subscription};
 
 use crate::fixture::{
-    DEAD, QUEUE, broker, content, dead_letter, dead_letter_all, dead_letters, ids, remaining_ids,
+    DEAD, QUEUE, broker, content, dead_letter, dead_letter_all, dead_letters, ids, replay_each,
 };
+
+async fn run(dead_letters: DeadLetters, filter: DeadLetterFilter, bulk: Bulk) -> Summary {
+    dead_letters.run(&filter, &bulk, |_, _, _| {}).await.unwrap()
+}
 
 #[tokio::test(start_paused = true)]
 async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
@@ -25,12 +31,8 @@ async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
     for message in [&tombstone, &full, &empty] {
         dead_letter(&broker, message, FailureClass::Poison).await;
     }
-    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
-    while let Some(taken) = taking.next().await.unwrap() {
-        assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
-    }
-    assert_eq!(taking.end(), Some(End::Silence));
-    taking.close().await.unwrap();
+    let summary = run(dead_letters(&broker), DeadLetterFilter::new(), Bulk::replay()).await;
+    assert_eq!((summary.replayed, summary.left, summary.end), (3, 0, Some(End::Silence)));
     let replayed = content(&broker, QUEUE).await;
     assert_eq!(replayed.len(), 3);
     for (sent, received) in [tombstone, full, empty].iter().zip(&replayed) {
@@ -46,19 +48,13 @@ async fn discard_and_replay_affect_only_the_selected_dead_letters() {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &["a", "keep", "b", "c"]).await;
     let poison = DeadLetterFilter::new().class(FailureClass::Poison);
-    let mut taking = dead_letters(&broker).take(&poison.clone().limit(1)).await.unwrap();
-    taking.next().await.unwrap().unwrap().discard().await.unwrap();
-    assert_eq!((remaining_ids(&mut taking).await.len(), taking.end()), (0, Some(End::Limit)));
-    taking.close().await.unwrap();
+    let summary = run(dead_letters(&broker), poison.clone().limit(1), Bulk::discard()).await;
+    assert_eq!((summary.discarded, summary.left, summary.end), (1, 0, Some(End::Limit)));
     assert_eq!(
         (ids(&broker, QUEUE).await.len(), ids(&broker, DEAD).await),
         (0, vec!["b".into(), "c".into(), "keep".into()])
     );
-    let mut taking = dead_letters(&broker).take(&poison).await.unwrap();
-    // A dead letter that is dropped stays queued.
-    drop(taking.next().await.unwrap().unwrap());
-    taking.next().await.unwrap().unwrap().replay().await.unwrap();
-    taking.close().await.unwrap();
+    run(dead_letters(&broker), poison.message_id("c"), Bulk::replay()).await;
     assert_eq!(ids(&broker, QUEUE).await, ["c"]);
     assert_eq!(ids(&broker, DEAD).await, ["b", "keep"]);
 }
@@ -70,19 +66,19 @@ async fn message_that_fails_again_is_replayed_only_once_per_run() {
     let without_id = Message::new("no id");
     dead_letter_all(&broker, &["a"]).await;
     dead_letter(&broker, &without_id, FailureClass::Poison).await;
-    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
-    for sent in [true, true, false, false] {
-        let mut taken = taking.next().await.unwrap().unwrap();
-        assert_eq!(taken.objection().await.unwrap(), (!sent).then_some(Objection::Again));
-        let message = (*taken.message).clone();
-        let replayed = taken.replay_anyway().await.unwrap();
-        assert_eq!(matches!(replayed, Replayed::Sent(_)), sent, "{replayed:?}");
-        if sent {
-            dead_letter(&broker, &message, FailureClass::Poison).await;
-        }
-    }
-    assert_eq!(remaining_ids(&mut taking).await.len(), 0);
-    taking.close().await.unwrap();
+    let fail_again = async |replayed: DeadLetter| match replayed.message_id {
+        Some(_) => dead_letter_all(&broker, &["a"]).await,
+        None => dead_letter(&broker, &without_id, FailureClass::Poison).await,
+    };
+    assert_matches!(
+        replay_each(&dead_letters(&broker), &DeadLetterFilter::new(), fail_again).await[..],
+        [
+            Outcome::Replayed,
+            Outcome::Replayed,
+            Outcome::Kept(Objection::Again),
+            Outcome::Kept(Objection::Again)
+        ]
+    );
     assert_eq!(broker.depth(DEAD).unwrap().total(), 2);
 }
 
@@ -92,10 +88,9 @@ async fn unconfirmed_replay_keeps_the_dead_letter() {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &["a"]).await;
     broker.delete_queue(QUEUE);
-    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
-    let error = taking.next().await.unwrap().unwrap().replay().await.unwrap_err();
+    let ran = dead_letters(&broker).run(&DeadLetterFilter::new(), &Bulk::replay(), |_, _, _| {}).await;
+    let error = ran.unwrap_err().error;
     assert!(error.is_retryable() && !error.is_of_one_dead_letter(), "{error:?}");
-    taking.close().await.unwrap();
     assert_eq!(ids(&broker, DEAD).await, ["a"]);
 }
 
@@ -105,14 +100,7 @@ async fn concurrent_operators_replay_each_message_once() {
     let broker = broker(Time::Virtual).await;
     let names: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
     dead_letter_all(&broker, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    let operator = async || {
-        let mut taking = dead_letters(&broker).max_skipped(3).take(&DeadLetterFilter::new()).await.unwrap();
-        while let Some(taken) = taking.next().await.unwrap() {
-            taken.replay().await.unwrap();
-            tokio::task::yield_now().await;
-        }
-        taking.close().await.unwrap();
-    };
+    let operator = || run(dead_letters(&broker).max_skipped(3), DeadLetterFilter::new(), Bulk::replay());
     tokio::join!(operator(), operator());
     assert_eq!(ids(&broker, QUEUE).await, names);
     assert_eq!(broker.depth(DEAD).unwrap().total(), 0);

@@ -4,40 +4,39 @@ use std::time::Duration;
 
 use aftercommit::DeadLetters;
 use aftercommit::core::{Backlog, Batch, Capabilities, Signal, Source, SourceError};
-use aftercommit::inbox::dead_letters::{DeadLetterError, DeadLetterFilter};
-use aftercommit::inbox::driver::dead_letters::{End, Taking};
+use aftercommit::inbox::dead_letters::{Bulk, DeadLetterError, DeadLetterFilter};
+use aftercommit::inbox::driver::dead_letters::{End, Incomplete};
 use aftercommit::memory::Time;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
-use crate::fixture::{broker, dead_letter_all, remaining_ids, subscription};
+use crate::fixture::{broker, dead_letter_all, dry_run, subscription};
 use crate::wrapped::wrap_dead_letters;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 
-async fn taking(interval: Duration) -> Taking {
+async fn throttled(interval: Duration) -> DeadLetters {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &IDS).await;
     let throttle =
         move |inner| ThrottledSource { inner, interval, due: Instant::now(), remaining: IDS.len() };
-    let dead_letters = DeadLetters::new(wrap_dead_letters(broker, throttle), subscription());
-    dead_letters.take(&DeadLetterFilter::new()).await.unwrap()
+    DeadLetters::new(wrap_dead_letters(broker, throttle), subscription())
 }
 
 #[tokio::test(start_paused = true)]
 async fn reading_outlasts_the_idle_timeout_while_a_backlog_remains() {
-    let mut taking = taking(Duration::from_secs(40)).await;
-    assert_eq!(remaining_ids(&mut taking).await, IDS);
-    assert_eq!(taking.end(), Some(End::Silence));
+    let (ids, end) = dry_run(&throttled(Duration::from_secs(40)).await, &DeadLetterFilter::new()).await;
+    assert_eq!(ids, IDS);
+    assert_eq!(end, Some(End::Silence));
 }
 
 #[tokio::test(start_paused = true)]
 async fn backlog_that_never_arrives_is_an_error() {
-    let mut taking = taking(Duration::from_secs(3600)).await;
-    assert!(taking.next().await.unwrap().is_some());
-    let error = taking.next().await.unwrap_err();
+    let dead_letters = throttled(Duration::from_secs(3600)).await;
+    let Incomplete { summary, error, .. } =
+        dead_letters.run(&DeadLetterFilter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
     assert!(matches!(error, DeadLetterError::Stalled { idle } if idle.as_secs() == 60), "{error:?}");
-    assert_eq!(taking.end(), None);
+    assert_eq!((summary.replayed, summary.end), (1, None));
 }
 
 /// Delivers one dead letter per interval.

@@ -15,7 +15,7 @@ use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::products;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
-use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetter, DeadLetterFilter, DeadLetters};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
 use aftercommit_sql::PgInbox;
 use futures_util::{StreamExt, stream};
@@ -158,13 +158,11 @@ async fn loses_nothing(cluster: &impl Cluster) {
 
     // A dead letter is stored twice if the broker fails between its publish and the acknowledgement of its original.
     is_fixed.store(true, Ordering::Relaxed);
-    let mut taking = DeadLetters::new(broker, subscription).take(&DeadLetterFilter::new()).await.unwrap();
+    let dead_letters = DeadLetters::new(broker, subscription);
     let mut dead = Vec::new();
-    while let Some(taken) = taking.next().await.unwrap() {
-        dead.push(taken.letter.message_id.as_ref().unwrap().to_string());
-        taken.replay().await.unwrap();
-    }
-    taking.close().await.unwrap();
+    let record =
+        |dead_letter: &DeadLetter, _, _: &_| dead.push(dead_letter.message_id.as_ref().unwrap().to_string());
+    dead_letters.run(&DeadLetterFilter::new(), &Bulk::replay(), record).await.unwrap();
     eprintln!("{} dead letters for {} messages", dead.len(), poison.len());
     assert_eq!(BTreeSet::from_iter(dead), ids(poison).into_iter().collect());
     database.expect_one_effect_each(&ids((0..10_000).collect()), TIMEOUT).await;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, RetryPolicy};
-use aftercommit_inbox::dead_letters::DeadLetterFilter;
+use aftercommit_inbox::dead_letters::{self, Bulk, DeadLetter, DeadLetterFilter};
 use aftercommit_inbox::driver::admin::{State, Summary};
-use aftercommit_inbox::driver::dead_letters::{Objection, Replayed};
+use aftercommit_inbox::driver::dead_letters::Objection;
 use aftercommit_inbox::driver::retention::{ProgressReport, Prune};
 use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
@@ -146,19 +146,17 @@ async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>
         let kept = ctx.dead_letters(1).await?.remove(0);
         ensure!(kept.id.as_deref() == Some(b"pruned"), "kept {:?}", kept.id);
     } else {
-        let dead_letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
-        let mut scan = dead_letters
+        let at_broker = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone())
             .inbox(store)
-            .idle_timeout(ctx.sandbox.patience())
-            .take(&DeadLetterFilter::new())
-            .await?;
-        for _ in 0..2 {
-            let dead_letter = scan.next().await?.ok_or("a dead letter is missing")?;
-            let was_pruned = dead_letter.message.id.as_deref() == Some(b"pruned");
-            let replayed = dead_letter.replay().await?;
-            ensure!((replayed == Replayed::Kept(Objection::Forgotten)) == was_pruned, "{replayed:?}");
-        }
-        scan.close().await?;
+            .idle_timeout(ctx.sandbox.patience());
+        let mut forgotten = Vec::new();
+        let record = |dead_letter: &DeadLetter, outcome: dead_letters::Outcome, _: &_| {
+            if matches!(outcome, dead_letters::Outcome::Kept(Objection::Forgotten)) {
+                forgotten.extend(dead_letter.message_id.as_ref().map(ToString::to_string));
+            }
+        };
+        let ran = at_broker.run(&DeadLetterFilter::new().limit(2), &Bulk::replay(), record).await?;
+        ensure!(forgotten == ["pruned"] && ran.replayed == 1, "kept {forgotten:?}: {ran:?}");
     }
     ctx.until_effects(2).await?;
     ctx.stop(consumer).await?;

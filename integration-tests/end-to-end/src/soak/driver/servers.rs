@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
-use aftercommit_inbox::dead_letters::{DeadLetterFilter, DeadLetters};
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetter, DeadLetterFilter, DeadLetters};
 use test_servers::services::{kafka, pulsar};
 use tokio::time::timeout;
 
@@ -111,14 +111,11 @@ impl Servers {
     pub(crate) async fn dead_letters(&self, subscription: &Subscription) -> BTreeSet<String> {
         if matches!(self.broker.node, Node::RocketMq(_)) {
             let dead_letters = DeadLetters::new(Arc::clone(&self.client), subscription.clone());
-            let (mut taking, mut ids) = (
-                dead_letters.take(&DeadLetterFilter::new()).await.expect("the dead letters"),
-                BTreeSet::new(),
-            );
-            while let Some(taken) = taking.next().await.expect("a dead letter") {
-                ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
-                taken.discard().await.expect("a confirmed acknowledgement");
-            }
+            let mut ids = BTreeSet::new();
+            let record = |dead_letter: &DeadLetter, _, _: &_| {
+                ids.extend(dead_letter.message_id.as_ref().map(ToString::to_string));
+            };
+            dead_letters.run(&DeadLetterFilter::new(), &Bulk::discard(), record).await.expect("a discard");
             return ids;
         }
         let depth =

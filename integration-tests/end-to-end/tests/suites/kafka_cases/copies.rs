@@ -10,8 +10,7 @@ use aftercommit_core::{HeaderValue, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::dead_letters::{DeadLetter, DeadLetterFilter, DeadLetters};
-use aftercommit_inbox::driver::dead_letters::Replayed;
+use aftercommit_inbox::dead_letters::{Bulk, DeadLetter, DeadLetterFilter, DeadLetters};
 use aftercommit_kafka::{Compression, Config, connect};
 use rand::Rng as _;
 use serde_json::{Value, json};
@@ -38,22 +37,17 @@ async fn read_dead_letters(
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = DeadLetterFilter::new().limit(count);
     let mut found = Vec::new();
-    if let Some(database) = replays {
-        let mut taking = dead_letters.inbox(database.inbox()).take(&filter).await?;
-        while let Some(taken) = taking.next().await? {
-            found.push((taken.letter.clone(), Arc::clone(&taken.message)));
-            let replayed = taken.replay().await?;
-            assert!(matches!(replayed, Replayed::Sent(_)), "{replayed:?}");
-        }
-        taking.close().await?;
-    } else {
-        let mut browsing = dead_letters.browse(&filter).await?;
-        while let Some(seen) = browsing.next().await? {
-            found.push((seen.letter, seen.message));
-        }
-        browsing.close().await?;
+    let mut browsing = dead_letters.browse(&filter).await?;
+    while let Some(seen) = browsing.next().await? {
+        found.push((seen.letter, seen.message));
     }
+    browsing.close().await?;
     assert_eq!(found.len(), count);
+    if let Some(database) = replays {
+        let summary =
+            dead_letters.inbox(database.inbox()).run(&filter, &Bulk::replay(), |_, _, _| {}).await?;
+        assert_eq!(summary.replayed, count as u64, "{summary:?}");
+    }
     Ok(found)
 }
 
