@@ -52,7 +52,8 @@ pub(super) async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUs
 async fn statements_per_minute(consumers: usize, sources: usize, has_relay: bool) -> usize {
     let (sandbox, broker, count) = (shared_sandbox().await, crate::sandbox::broker(), Arc::default());
     let server = counting_proxy(sandbox.server(), Arc::clone(&count)).await;
-    let (store, mut running) = (sandbox.store_at(server, 10, sandbox.options()), Vec::new());
+    let store = sandbox.store_at(server, 10, sandbox.options());
+    let mut running = Vec::new();
     store.migrate().await.unwrap();
     for name in (0..consumers).map(|number| format!("consumer-{number}")) {
         let subscribe = |source| Subscription::new(name.as_str(), format!("{name}-{source}")).unwrap();
