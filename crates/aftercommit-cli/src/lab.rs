@@ -21,7 +21,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CommandError> {
         args::Experiment::LeaseTakeover => Experiment::LEASE_TAKEOVER,
         args::Experiment::RelayCrash => Experiment::RELAY_CRASH,
     };
-    let archive = Archive::open_for(name, &parent, &broker, &database, counter)?;
+    let archive = Archive::open(name, &parent, &broker, &database, counter)?;
     let experiment = Experiment { program: Program::this("role")?, broker, database, counter };
     let progress = Progress { lines: !args.run.json };
     let report = match args.experiment {
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CommandError> {
         args::Experiment::RelayCrash => experiment.relay_crash(&progress, interrupted).await?,
     };
     // Store first, so that the single JSON object can include a storage error. The result is printed either way.
-    let stored = archive.store(&report).map_err(CommandError::from);
+    let stored = archive.store(&report);
     if args.run.json {
         output::out(json(&report, stored.as_ref().err()))
     } else {

@@ -19,8 +19,6 @@ use aftercommit::core::{BrokerError, StoreError};
 pub struct Advice {
     /// The advice, on one line.
     pub text: &'static str,
-    /// Whether the error may clear without anyone changing a setting.
-    pub is_transient: bool,
 }
 
 const SELF_EXPLANATORY: Advice = Advice::new("fix the cause named above, then run the command again");
@@ -45,25 +43,20 @@ const PULSAR_DENIED: Advice = Advice::new(
 
 impl Advice {
     /// The server is starting, stopping or overloaded.
-    pub const BUSY: Self = Self::transient("the server is starting, stopping or busy; try again shortly");
+    pub const BUSY: Self = Self::new("the server is starting, stopping or busy; try again shortly");
     /// The connection was refused.
     pub const NOT_LISTENING: Self =
-        Self::transient("check that the server is running and listens on that host and port");
+        Self::new("check that the server is running and listens on that host and port");
     /// The server did not respond in time.
-    pub const TIMED_OUT: Self = Self::transient(
-        "check the port, that the server is responsive, and that no firewall drops the connection",
-    );
+    pub const TIMED_OUT: Self =
+        Self::new("check the port, that the server is responsive, and that no firewall drops the connection");
     /// The host name did not resolve, or the network failed in another way.
     pub const UNKNOWN_HOST: Self = Self::new("check the host name and the network");
 
-    /// Creates advice for an error that needs the operator to act.
+    /// Creates advice from one line of text.
     #[must_use]
     pub const fn new(text: &'static str) -> Self {
-        Self { text, is_transient: false }
-    }
-
-    const fn transient(text: &'static str) -> Self {
-        Self { text, is_transient: true }
+        Self { text }
     }
 
     /// Returns the advice for the first recognised error in a source chain.

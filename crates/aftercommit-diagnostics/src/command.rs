@@ -168,3 +168,15 @@ impl From<UrlError> for CommandError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_missing_features_are_named() {
+        let missing = CommandError::NotCompiled(vec!["rabbitmq", "postgres"]);
+        assert_eq!(missing.to_string(), "rabbitmq and postgres are not in this build");
+        assert!(missing.advice().unwrap().contains("--features rabbitmq,postgres"));
+    }
+}

@@ -4,7 +4,10 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::{Card, Counter, LabError, Report, broker_of, database_of};
+use aftercommit_diagnostics::command::CommandError;
+
+use crate::error::{doing, failed};
+use crate::{Card, Counter, Report, broker_of, database_of};
 
 /// The directory that stores the runs of one experiment.
 #[derive(Clone, Debug)]
@@ -18,27 +21,24 @@ impl Archive {
     /// It writes a test file, so that an unwritable directory fails before the run instead of after it.
     ///
     /// # Errors
-    /// [`LabError::Failed`] if the directory is not writable, and [`LabError::Usage`] if `counter` belongs to another
+    /// [`CommandError::Failed`] if the directory is not writable, and [`CommandError::Usage`] if `counter` belongs to another
     /// experiment; otherwise as for [`broker_of`] and [`database_of`].
-    pub fn open_for(
+    pub fn open(
         experiment: &str,
         parent: &Path,
         broker: &str,
         database: &str,
         counter: Option<Counter>,
-    ) -> Result<Self, LabError> {
+    ) -> Result<Self, CommandError> {
         Counter::check(counter, experiment)?;
         let (product, database) = (broker_of(broker)?, database_of(database)?);
         let counter = counter.map(|counter| format!("-{}", counter.as_str())).unwrap_or_default();
         let group = parent.join(format!("{product}-{database}-{experiment}{counter}"));
-        let failed = |error| {
-            let what = format!(
-                "cannot write to the run archive {}; choose another directory with --out DIR",
-                group.display()
-            );
-            LabError::doing::<std::io::Error>(what)(error)
-        };
-        fs::create_dir_all(&group).and_then(|()| check_writable(&group)).map_err(failed)?;
+        let what = format!(
+            "cannot write to the run archive {}; choose another directory with --out DIR",
+            group.display()
+        );
+        fs::create_dir_all(&group).and_then(|()| check_writable(&group)).map_err(doing(what))?;
         Ok(Self { group })
     }
 
@@ -48,20 +48,20 @@ impl Archive {
     /// diffed.
     ///
     /// # Errors
-    /// [`LabError::Failed`] if writing fails.
-    pub fn store(&self, report: &Report) -> Result<PathBuf, LabError> {
+    /// [`CommandError::Failed`] if writing fails.
+    pub fn store(&self, report: &Report) -> Result<PathBuf, CommandError> {
         let folder = self.folder(&report.card)?;
         let json = format!("{:#}\n", report.card.to_json());
         let files = [("log.txt", log(report)), ("card.txt", report.card.to_string()), ("card.json", json)];
         for (name, text) in files {
             let path = folder.join(name);
-            fs::write(&path, text).map_err(LabError::doing(format!("writing {}", path.display())))?;
+            fs::write(&path, text).map_err(doing(format!("writing {}", path.display())))?;
         }
         Ok(folder)
     }
 
     /// Creates a unique directory: two runs may finish in the same millisecond.
-    fn folder(&self, card: &Card) -> Result<PathBuf, LabError> {
+    fn folder(&self, card: &Card) -> Result<PathBuf, CommandError> {
         let time = card.captured_at.replace(':', "-");
         let named = |n: u32| self.group.join(if n == 0 { time.clone() } else { format!("{time}-{n}") });
         for path in (0..1000).map(named) {
@@ -69,11 +69,11 @@ impl Archive {
                 Ok(()) => return Ok(path),
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
-                    return Err(LabError::doing(format!("creating the directory {}", path.display()))(error));
+                    return Err(doing(format!("creating the directory {}", path.display()))(error));
                 }
             }
         }
-        Err(LabError::failed(format!("{} already has 1000 runs with this timestamp", self.group.display())))
+        Err(failed(format!("{} already has 1000 runs with this timestamp", self.group.display())))
     }
 }
 

@@ -13,12 +13,13 @@ mod rocketmq;
 #[cfg(feature = "sqlqueue")]
 mod sqlqueue;
 
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 
 use crate::context::RunContext;
 use crate::program::Component;
 use crate::resource::Resource;
-use crate::{LabError, urls};
+use crate::urls;
 
 /// Administers a run's queue without consuming from it.
 #[async_trait]
@@ -26,7 +27,7 @@ pub(crate) trait BrokerAdmin: Send + Sync {
     /// The version that the server reports.
     async fn version(&self) -> String;
 
-    async fn inspect(&self) -> Result<QueueState, LabError>;
+    async fn inspect(&self) -> Result<QueueState, CommandError>;
 
     /// Whether other processes can write, which a frozen client can prevent only on a queue file.
     async fn is_writable(&self) -> bool {
@@ -34,7 +35,7 @@ pub(crate) trait BrokerAdmin: Send + Sync {
     }
 
     /// Deletes the run's resources. Missing ones are not an error.
-    async fn remove(&self) -> Result<(), LabError>;
+    async fn remove(&self) -> Result<(), CommandError>;
 
     /// The resources that may still exist.
     fn resources(&self) -> Vec<Resource>;
@@ -51,10 +52,10 @@ pub(crate) struct QueueState {
 /// Defines the lookups from one table. `client` is a variable from `build.rs`, and `url` sets a run's own values of the `reserved` keys.
 macro_rules! brokers {
     ($($name:literal => $admin:ty { client: $client:literal $(, url: $url:path, reserved: $keys:expr)? },)+) => {
-        pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, LabError> {
+        pub(crate) async fn admin(ctx: &RunContext) -> Result<Box<dyn BrokerAdmin>, CommandError> {
             match ctx.product.as_str() {
                 $(#[cfg(feature = $name)] $name => Ok(Box::new(<$admin>::open(ctx).await?)),)+
-                other => Err(LabError::Usage(format!("the lab does not support the broker {other:?}"))),
+                other => Err(CommandError::Usage(format!("the lab does not support the broker {other:?}"))),
             }
         }
 

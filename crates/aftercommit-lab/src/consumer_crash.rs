@@ -1,5 +1,7 @@
 //! `consumer-crash`: a consumer crashes between commit and acknowledgement, and another drains the queue.
 
+use aftercommit_diagnostics::command::CommandError;
+
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
 use crate::harness::Harness;
@@ -7,7 +9,7 @@ use crate::order::Order;
 use crate::plan::{Crash, CrashAt};
 use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
-use crate::{Counter, Experiment, LabError, Report, Watch};
+use crate::{Counter, Experiment, Report, Watch};
 
 impl Experiment {
     /// Runs `consumer-crash` with three orders, then deletes everything that the run created.
@@ -19,7 +21,7 @@ impl Experiment {
     /// cleanup. A second aborts the cleanup and reports what is left.
     ///
     /// # Errors
-    /// [`LabError`] if the run cannot finish. A failed assertion is not an error.
+    /// [`CommandError`] if the run cannot finish. A failed assertion is not an error.
     ///
     /// # Cancel safety
     /// A dropped future kills its processes, but leaves the queue and tables behind.
@@ -27,14 +29,14 @@ impl Experiment {
         &self,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
-    ) -> Result<Report, LabError> {
+    ) -> Result<Report, CommandError> {
         let method = self.counter.map_or(Method::Inbox, Counter::method);
         let steps = async |harness: &Harness<'_>| steps(harness, method).await;
         self.run(Self::CONSUMER_CRASH, "orders.crash", steps, watch, interrupted).await
     }
 }
 
-async fn steps(harness: &Harness<'_>, method: Method) -> Result<Findings, LabError> {
+async fn steps(harness: &Harness<'_>, method: Method) -> Result<Findings, CommandError> {
     let mut tally = Tally::default();
     let sends = (1..=3).map(Order).collect();
     let producer = harness.publish(Role::Producer { sends, at_once: 1 }, &mut tally).await?;

@@ -1,5 +1,7 @@
+use aftercommit_diagnostics::command::CommandError;
+
+use crate::Experiment;
 use crate::role::Method;
-use crate::{Experiment, LabError};
 
 /// A counter-experiment: a consumer or producer with a common defect, which the experiment must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +33,7 @@ impl Counter {
     }
 
     /// Rejects a counter-experiment that belongs to another experiment.
-    pub(crate) fn check(counter: Option<Self>, experiment: &str) -> Result<(), LabError> {
+    pub(crate) fn check(counter: Option<Self>, experiment: &str) -> Result<(), CommandError> {
         let Some(counter) = counter else { return Ok(()) };
         let own = match counter {
             Self::ConfirmFirst | Self::TwoTransactions | Self::NoInbox => Experiment::CONSUMER_CRASH,
@@ -41,7 +43,7 @@ impl Counter {
         if own == experiment {
             return Ok(());
         }
-        Err(LabError::Usage(format!(
+        Err(CommandError::Usage(format!(
             "{} is a counter-experiment of {own}, not of {experiment}",
             counter.as_str()
         )))

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use aftercommit_diagnostics::command::CommandError;
 use serde::Serialize;
 
 use crate::harness::{Harness, HarnessConfig};
 use crate::plan::{Crash, CrashAt, Plan, twice};
 use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
-use crate::{LabError, Program, Watch};
+use crate::{Program, Watch};
 
 /// The settings of the demo.
 #[derive(Clone)]
@@ -97,11 +98,15 @@ impl Demo {
     /// [`Experiment::consumer_crash`](crate::Experiment::consumer_crash).
     ///
     /// # Errors
-    /// [`LabError`] if the run cannot finish. A violated guarantee is not an error.
+    /// [`CommandError`] if the run cannot finish. A violated guarantee is not an error.
     ///
     /// # Cancel safety
     /// A dropped future kills its processes, but leaves the queue and tables behind.
-    pub async fn run(&self, watch: &dyn Watch, interrupted: impl AsyncFnMut()) -> Result<Figures, LabError> {
+    pub async fn run(
+        &self,
+        watch: &dyn Watch,
+        interrupted: impl AsyncFnMut(),
+    ) -> Result<Figures, CommandError> {
         let config = HarnessConfig {
             lab: "demo",
             destination: "orders.demo",
@@ -113,7 +118,7 @@ impl Demo {
         Harness::run(config, self.program.clone(), watch, steps, interrupted).await
     }
 
-    async fn execute(&self, harness: &Harness<'_>) -> Result<Figures, LabError> {
+    async fn execute(&self, harness: &Harness<'_>) -> Result<Figures, CommandError> {
         let start = Instant::now();
         let mut tally = Tally::default();
         let Plan { sends, crashes } = Plan::of_seed(self.seed);

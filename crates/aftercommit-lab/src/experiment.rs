@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::database_kind;
 
 use crate::broker;
@@ -10,7 +11,7 @@ use crate::harness::{Harness, HarnessConfig};
 use crate::program::Component;
 use crate::role::{now, snapshot};
 use crate::tally::Tally;
-use crate::{Assertion, Counter, LabError, LogLine, Program, Watch, broker_of};
+use crate::{Assertion, Counter, LogLine, Program, Watch, broker_of};
 
 /// The settings of an experiment.
 #[derive(Clone)]
@@ -61,10 +62,10 @@ impl Experiment {
         &self,
         name: &'static str,
         destination: &'static str,
-        steps: impl AsyncFnOnce(&Harness<'_>) -> Result<Findings, LabError>,
+        steps: impl AsyncFnOnce(&Harness<'_>) -> Result<Findings, CommandError>,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
-    ) -> Result<Report, LabError> {
+    ) -> Result<Report, CommandError> {
         Counter::check(self.counter, name)?;
         let start = Instant::now();
         let config = HarnessConfig {
@@ -96,7 +97,7 @@ impl Experiment {
         Ok(Report { lines: tally.lines, card })
     }
 
-    async fn components(&self, harness: &Harness<'_>) -> Result<Components, LabError> {
+    async fn components(&self, harness: &Harness<'_>) -> Result<Components, CommandError> {
         harness.set_activity("reading versions");
         let program = Component {
             version: concat!("aftercommit ", env!("CARGO_PKG_VERSION")).to_owned(),
@@ -118,7 +119,7 @@ impl Experiment {
 pub(crate) async fn take_snapshot(
     harness: &Harness<'_>,
     tally: &mut Tally,
-) -> Result<Vec<(String, String)>, LabError> {
+) -> Result<Vec<(String, String)>, CommandError> {
     let since = Instant::now();
     let rows = harness.db.effects().await?;
     for (message_id, order) in &rows {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit::{Broker, connect};
+use aftercommit_diagnostics::command::CommandError;
 use tokio::time::timeout;
 
 use self::cleanup::Created;
@@ -19,8 +20,8 @@ use self::progress::Progress;
 use crate::broker::{self, BrokerAdmin};
 use crate::context::{RunContext, queue_schema};
 use crate::database::{self, RunDatabase};
-use crate::error::timed_out;
-use crate::{Experiment, LabError, Program, Watch, urls};
+use crate::error::{doing, timed_out};
+use crate::{Experiment, Program, Watch, urls};
 
 /// The timeout for creating the queue and tables.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,7 +49,7 @@ pub(crate) struct HarnessConfig {
 
 impl HarnessConfig {
     /// Chooses the run's names. Creates only a temporary directory, if one is needed.
-    fn into_context(self, files: &mut Files) -> Result<RunContext, LabError> {
+    fn into_context(self, files: &mut Files) -> Result<RunContext, CommandError> {
         let product = urls::broker_of(&self.broker)?;
         let database = match urls::database_of(&self.database)? {
             "sqlite" => format!("sqlite:{}", files.in_url("inventory.db")?),
@@ -83,9 +84,9 @@ impl<'a> Harness<'a> {
         config: HarnessConfig,
         program: Program,
         watch: &'a dyn Watch,
-        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
+        steps: impl AsyncFnOnce(&Self) -> Result<T, CommandError>,
         mut interrupted: impl AsyncFnMut(),
-    ) -> Result<T, LabError> {
+    ) -> Result<T, CommandError> {
         let mut files = Files::default();
         let ctx = config.into_context(&mut files)?;
         let (harness, broker) =
@@ -108,9 +109,9 @@ impl<'a> Harness<'a> {
         ctx: RunContext,
         program: Program,
         watch: &'a dyn Watch,
-    ) -> Result<(Self, Arc<dyn Broker>), LabError> {
+    ) -> Result<(Self, Arc<dyn Broker>), CommandError> {
         let admin = broker::admin(&ctx).await?;
-        let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting to the broker"))?;
+        let broker = connect(&ctx.broker).await.map_err(doing("connecting to the broker"))?;
         let db = database::open(&ctx).await?;
         let harness = Self {
             ctx,
@@ -126,18 +127,17 @@ impl<'a> Harness<'a> {
     }
 
     /// Creates the queue and tables.
-    async fn create(&self, broker: Arc<dyn Broker>) -> Result<(), LabError> {
+    async fn create(&self, broker: Arc<dyn Broker>) -> Result<(), CommandError> {
         let creating = async {
-            let subscription =
-                self.ctx.subscription().map_err(LabError::doing("configuring the subscription"))?;
+            let subscription = self.ctx.subscription().map_err(doing("configuring the subscription"))?;
             self.created.queue.store(true, Ordering::Relaxed);
             let declared = broker.declare(&subscription).await;
-            declared.map_err(LabError::doing(format!("creating the queue {}", self.ctx.queue())))?;
+            declared.map_err(doing(format!("creating the queue {}", self.ctx.queue())))?;
             self.created.tables.store(true, Ordering::Relaxed);
             self.db.create().await
         };
         let late = format!("the queue and tables were not created within {SETUP_TIMEOUT:?}");
-        timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
+        timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(timed_out(late)))
     }
 
     /// Names the current step in progress messages.
@@ -147,17 +147,17 @@ impl<'a> Harness<'a> {
 
     async fn clean_up<T>(
         &self,
-        mut outcome: Result<T, LabError>,
+        mut outcome: Result<T, CommandError>,
         interrupted: &mut impl AsyncFnMut(),
-    ) -> Result<T, LabError> {
-        let mut removed = Err(LabError::Interrupted);
+    ) -> Result<T, CommandError> {
+        let mut removed = Err(CommandError::Interrupted);
         if !self.skip_cleanup.load(Ordering::Relaxed) {
             self.progress.set_activity("cleaning up");
             let mut removing = pin!(self.progress.report_during(self.watch, self.tear_down()));
             removed = interruptible(interrupted, &mut removing).await;
             // A first interrupt asks for the cleanup that is already running, so let it finish.
             if is_interrupted(&removed) && !is_interrupted(&outcome) {
-                outcome = Err(LabError::Interrupted);
+                outcome = Err(CommandError::Interrupted);
                 removed = interruptible(interrupted, removing).await;
             }
         }
@@ -168,16 +168,16 @@ impl<'a> Harness<'a> {
     async fn execute<T>(
         &self,
         broker: Arc<dyn Broker>,
-        steps: impl AsyncFnOnce(&Self) -> Result<T, LabError>,
+        steps: impl AsyncFnOnce(&Self) -> Result<T, CommandError>,
         interrupted: &mut impl AsyncFnMut(),
-    ) -> Result<T, LabError> {
+    ) -> Result<T, CommandError> {
         // Setup finishes despite a first interrupt: a resource that the server is still creating cannot be deleted.
         let mut creating = pin!(self.create(broker));
         match interruptible(interrupted, &mut creating).await {
-            Err(LabError::Interrupted) => {
+            Err(CommandError::Interrupted) => {
                 let created = interruptible(interrupted, creating).await;
                 self.skip_cleanup.store(is_interrupted(&created), Ordering::Relaxed);
-                return Err(LabError::Interrupted);
+                return Err(CommandError::Interrupted);
             }
             created => created?,
         }
@@ -185,18 +185,18 @@ impl<'a> Harness<'a> {
     }
 }
 
-const fn is_interrupted<T>(done: &Result<T, LabError>) -> bool {
-    matches!(done, Err(LabError::Interrupted))
+const fn is_interrupted<T>(done: &Result<T, CommandError>) -> bool {
+    matches!(done, Err(CommandError::Interrupted))
 }
 
 /// Runs `task` until it finishes or is interrupted.
 async fn interruptible<T>(
     interrupted: &mut impl AsyncFnMut(),
-    task: impl Future<Output = Result<T, LabError>>,
-) -> Result<T, LabError> {
+    task: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
     tokio::select! {
         biased;
-        () = interrupted() => Err(LabError::Interrupted),
+        () = interrupted() => Err(CommandError::Interrupted),
         done = task => done,
     }
 }

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use aftercommit::inbox::driver::admin::{InboxEntry, InboxFilter};
+use aftercommit_diagnostics::command::CommandError;
 
 use crate::card::ExitCodes;
+use crate::error::{doing, failed};
 use crate::experiment::{Findings, number, take_snapshot};
 use crate::harness::Harness;
 use crate::order::Order;
 use crate::role::{Consume, Method, Role};
 use crate::tally::Tally;
-use crate::{Experiment, LabError, Report, Watch};
+use crate::{Experiment, Report, Watch};
 
 impl Experiment {
     /// Runs `lease-takeover` with one order, then deletes everything that the run created.
@@ -27,14 +29,14 @@ impl Experiment {
         &self,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
-    ) -> Result<Report, LabError> {
+    ) -> Result<Report, CommandError> {
         let holder = Role::Holder { is_fenced: self.counter.is_none() };
         let steps = async |harness: &Harness<'_>| steps(harness, holder).await;
         self.run(Self::LEASE_TAKEOVER, "orders.lease", steps, watch, interrupted).await
     }
 }
 
-async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError> {
+async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, CommandError> {
     let mut tally = Tally::default();
     let publish = |copies| Role::Producer { sends: vec![Order(1); copies], at_once: 1 };
     harness.publish(publish(1), &mut tally).await?;
@@ -91,10 +93,7 @@ async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError
 const COPIES: usize = 2;
 
 /// The inbox's entry for the order.
-async fn entry(harness: &Harness<'_>) -> Result<InboxEntry, LabError> {
+async fn entry(harness: &Harness<'_>) -> Result<InboxEntry, CommandError> {
     let entries = harness.db.inbox().list(&InboxFilter::default(), 1).await;
-    entries
-        .map_err(LabError::doing("reading the lease"))?
-        .pop()
-        .ok_or_else(|| LabError::failed("the order has no lease"))
+    entries.map_err(doing("reading the lease"))?.pop().ok_or_else(|| failed("the order has no lease"))
 }

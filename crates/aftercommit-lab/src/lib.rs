@@ -42,7 +42,6 @@ pub use assertion::Assertion;
 pub use card::{Card, Components, ExitCodes, Verdict};
 pub use counter::Counter;
 pub use demo::{Demo, Figures};
-pub use error::LabError;
 pub use experiment::{Experiment, Report};
 pub use line::{KEYS, LogLine};
 pub use program::{Component, Program};

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::LabError;
+use aftercommit_diagnostics::command::CommandError;
+
+use crate::error::failed;
 
 /// The keys of a line, in order.
 pub const KEYS: [&str; 18] = [
@@ -85,10 +87,10 @@ impl fmt::Display for LogLine {
 }
 
 impl FromStr for LogLine {
-    type Err = LabError;
+    type Err = CommandError;
 
-    fn from_str(text: &str) -> Result<Self, LabError> {
-        let invalid = || LabError::failed(format!("not a log line: {text:?}"));
+    fn from_str(text: &str) -> Result<Self, CommandError> {
+        let invalid = || failed(format!("not a log line: {text:?}"));
         let mut words = text.split(' ');
         let origin =
             words.next().and_then(|word| word.strip_prefix('[')?.strip_suffix(']')).ok_or_else(invalid)?;

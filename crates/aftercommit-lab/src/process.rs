@@ -4,13 +4,15 @@ use std::io::ErrorKind;
 use std::process::Stdio;
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
+use crate::error::{doing, failed};
 use crate::role::Assignment;
-use crate::{LabError, LogLine, Program};
+use crate::{LogLine, Program};
 
 /// How long a process may log nothing before it counts as stuck.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,9 +26,9 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) async fn start(program: &Program, assignment: &Assignment) -> Result<Self, LabError> {
+    pub(crate) async fn start(program: &Program, assignment: &Assignment) -> Result<Self, CommandError> {
         let what = || format!("starting {}", program.path.display());
-        let mut text = serde_json::to_vec(assignment).map_err(LabError::doing(what()))?;
+        let mut text = serde_json::to_vec(assignment).map_err(doing(what()))?;
         text.push(b'\n');
         let mut child = Command::new(&program.path)
             .arg(program.argument)
@@ -36,27 +38,26 @@ impl Process {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .map_err(LabError::doing(what()))?;
-        let lacks = || LabError::failed(format!("{}: stdin or stdout is not piped", what()));
+            .map_err(doing(what()))?;
+        let lacks = || failed(format!("{}: stdin or stdout is not piped", what()));
         let mut input = child.stdin.take().ok_or_else(lacks)?;
         let lines = BufReader::new(child.stdout.take().ok_or_else(lacks)?).lines();
         match input.write_all(&text).await {
             // It has already exited, and its exit code will show why.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
-            written => written.map_err(LabError::doing(what()))?,
+            written => written.map_err(doing(what()))?,
         }
         Ok(Self { child, lines, _input: input })
     }
 
     /// Returns the next log line, or `None` at EOF. Cancel safe.
-    pub(crate) async fn line(&mut self) -> Result<Option<LogLine>, LabError> {
-        let read =
-            self.lines.next_line().await.map_err(LabError::doing("reading a child process's output"))?;
+    pub(crate) async fn line(&mut self) -> Result<Option<LogLine>, CommandError> {
+        let read = self.lines.next_line().await.map_err(doing("reading a child process's output"))?;
         read.map(|text| text.parse()).transpose()
     }
 
-    pub(crate) async fn line_or_timeout(&mut self) -> Result<Option<LogLine>, LabError> {
-        let late = |_| LabError::failed(format!("a process logged nothing for {TIMEOUT:?} and was killed"));
+    pub(crate) async fn line_or_timeout(&mut self) -> Result<Option<LogLine>, CommandError> {
+        let late = |_| failed(format!("a process logged nothing for {TIMEOUT:?} and was killed"));
         timeout(TIMEOUT, self.line()).await.map_err(late)?
     }
 
@@ -91,11 +92,11 @@ impl Process {
     }
 
     /// Waits for the exit code. Death by a signal gives 128 plus its number, as in a shell.
-    pub(crate) async fn exit_code(mut self) -> Result<i32, LabError> {
+    pub(crate) async fn exit_code(mut self) -> Result<i32, CommandError> {
         use std::os::unix::process::ExitStatusExt;
-        let late = |_| LabError::failed(format!("a process did not exit within {TIMEOUT:?} and was killed"));
+        let late = |_| failed(format!("a process did not exit within {TIMEOUT:?} and was killed"));
         let ended = timeout(TIMEOUT, self.child.wait()).await.map_err(late)?;
-        let status = ended.map_err(LabError::doing("waiting for a process"))?;
+        let status = ended.map_err(doing("waiting for a process"))?;
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
     }
 }

@@ -2,10 +2,11 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 
+use aftercommit_diagnostics::command::CommandError;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use crate::LabError;
+use crate::error::doing;
 
 /// The executable that a run starts as its producer and consumers, and the argument that makes it call
 /// [`role`](crate::role).
@@ -19,14 +20,14 @@ impl Program {
     /// Uses the current executable, which must call [`role`](crate::role) when started with `argument`.
     ///
     /// # Errors
-    /// [`LabError::Failed`] if the executable's path cannot be determined.
-    pub fn this(argument: &'static str) -> Result<Self, LabError> {
-        let path = std::env::current_exe().map_err(LabError::doing("finding the current executable"))?;
+    /// [`CommandError::Failed`] if the executable's path cannot be determined.
+    pub fn this(argument: &'static str) -> Result<Self, CommandError> {
+        let path = std::env::current_exe().map_err(doing("finding the current executable"))?;
         Ok(Self { path, argument })
     }
 
-    pub(crate) fn digest(&self) -> Result<String, LabError> {
-        let reading = || LabError::doing(format!("reading {}", self.path.display()));
+    pub(crate) fn digest(&self) -> Result<String, CommandError> {
+        let reading = || doing(format!("reading {}", self.path.display()));
         let mut file = File::open(&self.path).map_err(reading())?;
         let (mut digest, mut buffer) = (Sha256::new(), vec![0; 1 << 16]);
         loop {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use aftercommit_diagnostics::command::CommandError;
+
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
 use crate::harness::Harness;
 use crate::order::Order;
 use crate::role::{Consume, Method, Placing, Role};
 use crate::tally::Tally;
-use crate::{Experiment, LabError, Report, Watch};
+use crate::{Experiment, Report, Watch};
 
 impl Experiment {
     /// Runs `relay-crash` with three orders, then deletes everything that the run created.
@@ -26,14 +28,14 @@ impl Experiment {
         &self,
         watch: &dyn Watch,
         interrupted: impl AsyncFnMut(),
-    ) -> Result<Report, LabError> {
+    ) -> Result<Report, CommandError> {
         let uses_outbox = self.counter.is_none();
         let steps = async |harness: &Harness<'_>| steps(harness, uses_outbox).await;
         self.run(Self::RELAY_CRASH, "orders.relay", steps, watch, interrupted).await
     }
 }
 
-async fn steps(harness: &Harness<'_>, uses_outbox: bool) -> Result<Findings, LabError> {
+async fn steps(harness: &Harness<'_>, uses_outbox: bool) -> Result<Findings, CommandError> {
     let mut tally = Tally::default();
     let place = |orders, crash_after| Role::Placer(Placing { orders, uses_outbox, crash_after });
     let first = place(vec![Order(1), Order(2)], Some(Order(2)));

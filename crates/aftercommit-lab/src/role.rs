@@ -15,11 +15,11 @@ mod source;
 use std::io::{BufRead, Read};
 use std::process::ExitCode;
 
-use aftercommit_diagnostics::describe;
+use aftercommit_diagnostics::command::CommandError;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-use crate::LabError;
+use crate::error::{doing, failed};
 
 pub(crate) use assignment::{Assignment, Consume, Method, Placing, Role};
 pub(crate) use journal::{CRASH_EXIT_CODE, now, snapshot};
@@ -37,23 +37,22 @@ pub async fn run() -> ExitCode {
     match execute().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", describe(&error));
-            if let Some(remedy) = error.remedy() {
-                eprintln!("{remedy}");
+            eprintln!("error: {error}");
+            if let Some(advice) = error.advice() {
+                eprintln!("{advice}");
             }
             ExitCode::from(FAILURE_EXIT_CODE)
         }
     }
 }
 
-async fn execute() -> Result<(), LabError> {
-    let mut terminate =
-        signal(SignalKind::terminate()).map_err(LabError::doing("installing the SIGTERM handler"))?;
+async fn execute() -> Result<(), CommandError> {
+    let mut terminate = signal(SignalKind::terminate()).map_err(doing("installing the SIGTERM handler"))?;
     let (first_line, ended) = input();
-    let text = first_line.await.map_err(LabError::doing("reading the assignment"))?;
+    let text = first_line.await.map_err(doing("reading the assignment"))?;
     // The parser's error could quote the input, which contains passwords.
     let assignment: Assignment = serde_json::from_str(&text)
-        .map_err(|_| LabError::failed("this is started by the lab, which sends its assignment on stdin"))?;
+        .map_err(|_| failed("this is started by the lab, which sends its assignment on stdin"))?;
     let stop = async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -72,12 +71,12 @@ async fn execute() -> Result<(), LabError> {
 
 /// For a role that ends by itself. It is stopped only when the run is abandoned, and its data deleted.
 async fn unless_stopped(
-    role: impl Future<Output = Result<(), LabError>>,
+    role: impl Future<Output = Result<(), CommandError>>,
     stop: impl Future<Output = ()>,
-) -> Result<(), LabError> {
+) -> Result<(), CommandError> {
     tokio::select! {
         done = role => done,
-        () = stop => Err(LabError::Interrupted),
+        () = stop => Err(CommandError::Interrupted),
     }
 }
 

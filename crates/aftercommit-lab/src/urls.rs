@@ -4,17 +4,17 @@ use aftercommit::core::driver::settings::query_pairs;
 use aftercommit::driver::PRODUCTS;
 #[cfg(feature = "kafka")]
 use aftercommit::kafka::driver::setting;
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
-use crate::LabError;
 use crate::broker::reserved_keys;
 
 /// Validates a broker URL for a run, and returns the broker's name.
 ///
 /// # Errors
-/// [`LabError::Usage`] if the URL is invalid or sets something that the run chooses itself, [`LabError::NotCompiled`]
+/// [`CommandError::Usage`] if the URL is invalid or sets something that the run chooses itself, [`CommandError::NotCompiled`]
 /// if this build lacks the broker. Errors never contain a password.
-pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
+pub fn broker_of(url: &str) -> Result<&'static str, CommandError> {
     if cfg!(feature = "sqlqueue") && url.starts_with("sqlqueue:") {
         return expect_bare_scheme(url, "sqlqueue:").map(|()| "sqlqueue");
     }
@@ -23,9 +23,11 @@ pub fn broker_of(url: &str) -> Result<&'static str, LabError> {
     Ok(product)
 }
 
-fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
+fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), CommandError> {
     match keys.iter().find_map(|name| find_key(url, name)) {
-        Some(name) => Err(LabError::Usage(format!("each run sets {name} itself; remove it from the URL"))),
+        Some(name) => {
+            Err(CommandError::Usage(format!("each run sets {name} itself; remove it from the URL")))
+        }
         None => Ok(()),
     }
 }
@@ -84,9 +86,9 @@ pub(crate) fn has_routes(name: &str) -> bool {
 /// Validates a database URL for a run, and returns the database's name.
 ///
 /// # Errors
-/// [`LabError::Usage`] if the URL is invalid or names an SQLite file, [`LabError::NotCompiled`] if this build lacks the
+/// [`CommandError::Usage`] if the URL is invalid or names an SQLite file, [`CommandError::NotCompiled`] if this build lacks the
 /// database. Errors never contain a password.
-pub fn database_of(url: &str) -> Result<&'static str, LabError> {
+pub fn database_of(url: &str) -> Result<&'static str, CommandError> {
     let name = database_kind(url)?;
     match DatabaseKind::of(url)? {
         DatabaseKind::Sqlite => expect_bare_scheme(url, "sqlite:").map(|()| name),
@@ -95,11 +97,11 @@ pub fn database_of(url: &str) -> Result<&'static str, LabError> {
 }
 
 /// A run uses a temporary file, so that it leaves no data in a user's file.
-fn expect_bare_scheme(url: &str, scheme: &str) -> Result<(), LabError> {
+fn expect_bare_scheme(url: &str, scheme: &str) -> Result<(), CommandError> {
     if url == scheme {
         return Ok(());
     }
-    Err(LabError::Usage(format!(
+    Err(CommandError::Usage(format!(
         "each run uses its own temporary file; write {scheme} without a path or settings"
     )))
 }

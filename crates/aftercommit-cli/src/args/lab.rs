@@ -53,10 +53,10 @@ impl RunArgs {
         };
         let broker = url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(BROKERS[0]).url, &|url| {
             kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
-            Ok(broker_of(url).map(drop)?)
+            broker_of(url).map(drop)
         });
         let database = url(url::DATABASE, self.connection.database.as_deref(), "sqlite:", &|url| {
-            Ok(database_of(url).map(drop)?)
+            database_of(url).map(drop)
         });
         match (broker, database) {
             (Err(CommandError::NotCompiled(broker)), Err(CommandError::NotCompiled(database))) => {

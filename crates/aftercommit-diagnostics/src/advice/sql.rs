@@ -22,7 +22,7 @@ const TLS: Advice = Advice::new(if cfg!(any(feature = "postgres-tls", feature = 
     "this build has no TLS for PostgreSQL; reinstall with `--features postgres-tls`, or remove `sslmode` and \
      `sslrootcert` from the URL"
 });
-const MISSING_FILE: Advice = Advice::transient(
+const MISSING_FILE: Advice = Advice::new(
     "check that the server is running, and that the socket or certificate files in the URL (such as `sslrootcert` or \
      `ssl-ca`) exist and are readable",
 );
@@ -53,9 +53,9 @@ pub(super) fn advice(error: &(dyn Error + 'static)) -> Option<Advice> {
         return of_sqlite_code(database.code()?.parse().ok()?);
     }
     match error.downcast_ref::<sqlx::Error>()? {
-        sqlx::Error::PoolTimedOut => Some(Advice::transient(
-            "check that the server accepts connections, and that the pool has a free one",
-        )),
+        sqlx::Error::PoolTimedOut => {
+            Some(Advice::new("check that the server accepts connections, and that the pool has a free one"))
+        }
         _ if !cfg!(any(feature = "postgres", feature = "mysql")) => None,
         sqlx::Error::Io(error) => Some(match error.kind() {
             // rustls reports a failed handshake, such as a rejected certificate, as invalid data.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use rdkafka::admin::{AdminClient, AdminOptions};
@@ -19,8 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use self::server::Server;
 use super::{BrokerAdmin, QueueState};
-use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
+use crate::error::doing;
 use crate::resource::Resource;
 
 /// The timeout for one request.
@@ -50,11 +51,11 @@ impl Drop for Kafka {
 }
 
 impl Kafka {
-    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, CommandError> {
         let server = Server::of_url(&ctx.broker)?;
         server.check_reachable(TIMEOUT).await?;
         let topic = ctx.queue();
-        let clients = Arc::new(clients(&server, &topic).map_err(LabError::doing("creating Kafka clients"))?);
+        let clients = Arc::new(clients(&server, &topic).map_err(doing("creating Kafka clients"))?);
         Ok(Self { server, clients, topic, is_removed: Default::default() })
     }
 
@@ -151,21 +152,21 @@ impl BrokerAdmin for Kafka {
         levels.map_or_else(|| unknown.to_owned(), |levels| format!("{unknown}; {levels}"))
     }
 
-    async fn inspect(&self) -> Result<QueueState, LabError> {
+    async fn inspect(&self) -> Result<QueueState, CommandError> {
         let what = format!("reading the lag of Kafka group {} on {}", group(&self.topic), self.topic);
         let (clients, topic) = (Arc::clone(&self.clients), self.topic.clone());
         let task = spawn_blocking(move || lag(&clients.consumer, &topic));
-        let lag = task.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))?;
+        let lag = task.await.map_err(doing(what.clone()))?.map_err(doing(what))?;
         // A crashed member's messages are already part of the lag.
         Ok(QueueState { ready: lag, held: false })
     }
 
-    async fn remove(&self) -> Result<(), LabError> {
+    async fn remove(&self) -> Result<(), CommandError> {
         let address = self.server.address();
         let what = format!("removing the topic {} from Kafka at {address}", self.topic);
-        let topics = self.remove_topics().await.map_err(LabError::doing(what));
+        let topics = self.remove_topics().await.map_err(doing(what));
         let what = format!("removing the group {} from Kafka at {address}", group(&self.topic));
-        topics.and(self.remove_group().await.map_err(LabError::doing(what)))
+        topics.and(self.remove_group().await.map_err(doing(what)))
     }
 
     fn resources(&self) -> Vec<Resource> {

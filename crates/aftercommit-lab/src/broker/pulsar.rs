@@ -5,14 +5,15 @@ mod server;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use serde_json::Value;
 
 use self::server::Server;
 use super::{BrokerAdmin, QueueState};
-use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
+use crate::error::{doing, failed};
 use crate::resource::Resource;
 
 /// The timeout for one request.
@@ -28,7 +29,7 @@ pub(super) struct Pulsar {
 }
 
 impl Pulsar {
-    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, CommandError> {
         let server = Server::of_url(&ctx.broker)?;
         let pulsar = Self {
             partitioned: server.is_partitioned(),
@@ -37,7 +38,7 @@ impl Pulsar {
             is_removed: Default::default(),
         };
         let what = format!("reading the version of Pulsar at {}", pulsar.server.admin());
-        pulsar.server.version().await.map_err(LabError::doing(what))?;
+        pulsar.server.version().await.map_err(doing(what))?;
         Ok(pulsar)
     }
 
@@ -54,30 +55,28 @@ impl BrokerAdmin for Pulsar {
         self.server.version().await.unwrap_or_else(|_| "unknown".to_owned())
     }
 
-    async fn inspect(&self) -> Result<QueueState, LabError> {
+    async fn inspect(&self) -> Result<QueueState, CommandError> {
         let what = format!("reading the backlog of Pulsar subscription {CONSUMER} on {}", self.topic);
         let stats = if self.partitioned { "partitioned-stats" } else { "stats" };
         let path =
             format!("{}/{stats}?getPreciseBacklog=true&perPartition=false", self.server.path(&self.topic));
-        let text = self.server.get(&path).await.map_err(LabError::doing(what.clone()))?;
-        let stats: Value = serde_json::from_str(&text).map_err(LabError::doing(what.clone()))?;
+        let text = self.server.get(&path).await.map_err(doing(what.clone()))?;
+        let stats: Value = serde_json::from_str(&text).map_err(doing(what.clone()))?;
         let subscription = &stats["subscriptions"][CONSUMER];
         let number = |name: &str| subscription[name].as_u64();
         let (Some(backlog), Some(unacked)) = (number("msgBacklog"), number("unackedMessages")) else {
-            return Err(LabError::failed(format!(
-                "{what}: the response has no statistics for that subscription"
-            )));
+            return Err(failed(format!("{what}: the response has no statistics for that subscription")));
         };
         let consumers = subscription["consumers"].as_array().map_or(0, Vec::len);
         Ok(QueueState { ready: backlog, held: unacked > 0 || consumers > 0 })
     }
 
     /// Tries every topic, and returns the first error.
-    async fn remove(&self) -> Result<(), LabError> {
+    async fn remove(&self) -> Result<(), CommandError> {
         let mut removed = Ok(());
         for ((topic, partitioned), is_removed) in self.topics().into_iter().zip(&self.is_removed) {
             let what = format!("removing the topic {topic} from Pulsar at {}", self.server.admin());
-            let result = self.server.delete(&topic, partitioned).await.map_err(LabError::doing(what));
+            let result = self.server.delete(&topic, partitioned).await.map_err(doing(what));
             is_removed.store(result.is_ok(), Ordering::Relaxed);
             removed = removed.and(result);
         }

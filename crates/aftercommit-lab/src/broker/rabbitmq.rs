@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit::rabbitmq::driver::{LabClient, open_for_lab};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use async_trait::async_trait;
 use lapin::ErrorKind;
@@ -16,9 +17,8 @@ use tokio::time::timeout;
 
 use self::server::Server;
 use super::{BrokerAdmin, QueueState};
-use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
-use crate::error::timed_out;
+use crate::error::{doing, timed_out};
 use crate::resource::Resource;
 
 /// The timeout for one request.
@@ -40,7 +40,7 @@ struct Removed {
 }
 
 impl Rabbit {
-    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, CommandError> {
         let server = Server::of_url(&ctx.broker)?;
         let client = connect(&server).await?;
         Ok(Self { server, client, queue: ctx.queue(), is_removed: Removed::default() })
@@ -68,26 +68,27 @@ impl Rabbit {
     }
 }
 
-async fn connect(server: &Server) -> Result<LabClient, LabError> {
+async fn connect(server: &Server) -> Result<LabClient, CommandError> {
     let address = server.address();
     let Ok(connected) = timeout(TIMEOUT, open_for_lab(&server.config)).await else {
-        return Err(LabError::doing(format!("RabbitMQ at {address} did not respond within {TIMEOUT:?}"))(
-            timed_out(),
-        ));
+        return Err(timed_out(format!("RabbitMQ at {address} did not respond within {TIMEOUT:?}")));
     };
-    connected.map_err(LabError::doing("connecting to RabbitMQ"))?.map_err(|error| {
+    connected.map_err(doing("connecting to RabbitMQ"))?.map_err(|error| {
         let what = match error.kind() {
             ErrorKind::ProtocolError(_) => "refused access",
             _ => "cannot be reached",
         };
-        LabError::doing(format!("RabbitMQ at {address} {what}"))(error)
+        doing(format!("RabbitMQ at {address} {what}"))(error)
     })
 }
 
-async fn with_timeout<T>(what: &str, call: impl Future<Output = lapin::Result<T>>) -> Result<T, LabError> {
+async fn with_timeout<T>(
+    what: &str,
+    call: impl Future<Output = lapin::Result<T>>,
+) -> Result<T, CommandError> {
     match timeout(TIMEOUT, call).await {
-        Ok(response) => response.map_err(LabError::doing(what)),
-        Err(_) => Err(LabError::doing(format!("{what}: no response within {TIMEOUT:?}"))(timed_out())),
+        Ok(response) => response.map_err(doing(what)),
+        Err(_) => Err(timed_out(format!("{what}: no response within {TIMEOUT:?}"))),
     }
 }
 
@@ -101,7 +102,7 @@ impl BrokerAdmin for Rabbit {
         version.unwrap_or_else(|| "unknown".to_owned())
     }
 
-    async fn inspect(&self) -> Result<QueueState, LabError> {
+    async fn inspect(&self) -> Result<QueueState, CommandError> {
         let what = format!("reading the depth of RabbitMQ queue {}", self.queue);
         let query = async {
             let channel = self.connection().create_channel().await?;
@@ -115,7 +116,7 @@ impl BrokerAdmin for Rabbit {
         Ok(QueueState { ready: queue.message_count().into(), held: queue.consumer_count() > 0 })
     }
 
-    async fn remove(&self) -> Result<(), LabError> {
+    async fn remove(&self) -> Result<(), CommandError> {
         let what = format!("removing the queue {} from RabbitMQ at {}", self.queue, self.server.address());
         if self.connection().status().connected() {
             return with_timeout(&what, self.remove_with(self.connection())).await;

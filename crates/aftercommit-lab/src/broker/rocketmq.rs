@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use aftercommit::rocketmq::Config;
 use aftercommit::rocketmq::driver::{Admin, ClientError, Names};
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 
 use super::{BrokerAdmin, QueueState};
-use crate::LabError;
 use crate::context::RunContext;
+use crate::error::doing;
 use crate::resource::Resource;
 
 pub(super) struct RocketMq {
@@ -18,21 +19,21 @@ pub(super) struct RocketMq {
 }
 
 impl RocketMq {
-    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
-        let config = Arc::new(Config::new(&ctx.broker).map_err(LabError::doing("parsing the RocketMQ URL"))?);
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, CommandError> {
+        let config = Arc::new(Config::new(&ctx.broker).map_err(doing("parsing the RocketMQ URL"))?);
         let admin = Admin::new(&config).ok_or_else(|| {
             let reason = "each run creates its own topics; add nameserver=HOST:9876 to the RocketMQ URL";
-            LabError::Usage(reason.to_owned())
+            CommandError::Usage(reason.to_owned())
         })?;
         let names = ctx.subscription().and_then(|subscription| Names::new(&config, &subscription));
-        let names = names.map_err(LabError::doing("configuring the subscription"))?;
+        let names = names.map_err(doing("configuring the subscription"))?;
         let version = admin.version().await.map_err(failed("reading the version of RocketMQ"))?;
         Ok(Self { admin, names, version })
     }
 }
 
-fn failed(what: &'static str) -> impl FnOnce(ClientError) -> LabError {
-    move |error| LabError::doing(what)(error.into_broker_error("serve an administrative request"))
+fn failed(what: &'static str) -> impl FnOnce(ClientError) -> CommandError {
+    move |error| doing(what)(error.into_broker_error("serve an administrative request"))
 }
 
 #[async_trait]
@@ -42,7 +43,7 @@ impl BrokerAdmin for RocketMq {
     }
 
     /// The lag of an orderly group includes the messages in flight.
-    async fn inspect(&self) -> Result<QueueState, LabError> {
+    async fn inspect(&self) -> Result<QueueState, CommandError> {
         let lag = self.admin.lag(&self.names.source).await;
         Ok(QueueState {
             ready: lag.map_err(failed("reading the lag of the run's RocketMQ group"))?,
@@ -50,7 +51,7 @@ impl BrokerAdmin for RocketMq {
         })
     }
 
-    async fn remove(&self) -> Result<(), LabError> {
+    async fn remove(&self) -> Result<(), CommandError> {
         self.admin
             .delete(&self.names)
             .await

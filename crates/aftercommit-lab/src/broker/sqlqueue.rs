@@ -2,11 +2,12 @@
 
 use aftercommit::sqlqueue::{Config, SqlQueue};
 use aftercommit::{Broker as _, Subscription};
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 
 use super::{BrokerAdmin, QueueState};
-use crate::LabError;
 use crate::context::RunContext;
+use crate::error::doing;
 use crate::resource::Resource;
 
 pub(super) struct File {
@@ -15,10 +16,10 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) async fn open(ctx: &RunContext) -> Result<Self, LabError> {
+    pub(super) async fn open(ctx: &RunContext) -> Result<Self, CommandError> {
         let what = "opening the queue file for inspection";
-        let config = Config::new(&ctx.broker).map_err(LabError::doing(what))?;
-        let queue = SqlQueue::connect(config).await.map_err(LabError::doing(what))?;
+        let config = Config::new(&ctx.broker).map_err(doing(what))?;
+        let queue = SqlQueue::connect(config).await.map_err(doing(what))?;
         Ok(Self { queue, subscription: ctx.subscription()? })
     }
 }
@@ -29,9 +30,9 @@ impl BrokerAdmin for File {
         format!("{}, embedded", env!("CARGO_PKG_VERSION"))
     }
 
-    async fn inspect(&self) -> Result<QueueState, LabError> {
+    async fn inspect(&self) -> Result<QueueState, CommandError> {
         let what = format!("reading the depth of queue {}", self.subscription.source);
-        let depth = self.queue.depth(&self.subscription.source).await.map_err(LabError::doing(what))?;
+        let depth = self.queue.depth(&self.subscription.source).await.map_err(doing(what))?;
         Ok(QueueState { ready: depth.ready, held: depth.waiting + depth.unsettled > 0 })
     }
 
@@ -39,7 +40,7 @@ impl BrokerAdmin for File {
         self.queue.declare(&self.subscription).await.is_ok()
     }
 
-    async fn remove(&self) -> Result<(), LabError> {
+    async fn remove(&self) -> Result<(), CommandError> {
         Ok(())
     }
 

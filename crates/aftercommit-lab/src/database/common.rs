@@ -29,25 +29,25 @@ macro_rules! impl_run_database {
     ($database:ty, $store:ty, $connection:ty, [$first:literal, $second:literal], $bigint:literal, $record:expr) => {
         #[async_trait::async_trait]
         impl super::RunDatabase for $database {
-            async fn version(&self) -> Result<String, LabError> {
+            async fn version(&self) -> Result<String, CommandError> {
                 let version = sqlx::query_scalar(Self::VERSION).fetch_one(self.store.pool()).await;
-                version.map_err(LabError::doing("reading the database version"))
+                version.map_err(doing("reading the database version"))
             }
 
-            async fn create(&self) -> Result<(), LabError> {
+            async fn create(&self) -> Result<(), CommandError> {
                 self.create_storage().await?;
-                self.store.migrate().await.map_err(LabError::doing("creating the inbox tables"))?;
+                self.store.migrate().await.map_err(doing("creating the inbox tables"))?;
                 for sql in [
                     "CREATE TABLE effects (message_id text NOT NULL, order_id text NOT NULL)",
                     "CREATE TABLE orders (message_id text NOT NULL)",
                 ] {
                     let created = sqlx::query(sql).execute(self.store.pool()).await;
-                    created.map_err(LabError::doing("creating the business tables"))?;
+                    created.map_err(doing("creating the business tables"))?;
                 }
                 Ok(())
             }
 
-            async fn remove(&self) -> Result<(), LabError> {
+            async fn remove(&self) -> Result<(), CommandError> {
                 self.remove_storage().await
             }
 
@@ -55,20 +55,20 @@ macro_rules! impl_run_database {
                 Self::storage_resources(self)
             }
 
-            async fn effects(&self) -> Result<Vec<(String, String)>, LabError> {
+            async fn effects(&self) -> Result<Vec<(String, String)>, CommandError> {
                 let sql = "SELECT message_id, order_id FROM effects ORDER BY message_id";
                 let found = sqlx::query_as(sql).fetch_all(self.store.pool()).await;
-                found.map_err(LabError::doing("reading the effects"))
+                found.map_err(doing("reading the effects"))
             }
 
-            async fn processed(&self) -> Result<u64, LabError> {
+            async fn processed(&self) -> Result<u64, CommandError> {
                 let sql = concat!("SELECT count(*) FROM inbox_messages WHERE consumer_name = ", $first);
                 let found = sqlx::query_scalar(sql).bind(CONSUMER).fetch_one(self.store.pool()).await;
-                let found: i64 = found.map_err(LabError::doing("counting inbox records"))?;
+                let found: i64 = found.map_err(doing("counting inbox records"))?;
                 Ok(found.unsigned_abs())
             }
 
-            async fn attempt(&self, id: &str) -> Result<u64, LabError> {
+            async fn attempt(&self, id: &str) -> Result<u64, CommandError> {
                 let sql = concat!(
                     "SELECT CAST(failures AS ",
                     $bigint,
@@ -80,7 +80,7 @@ macro_rules! impl_run_database {
                 );
                 let found = sqlx::query_scalar(sql).bind(CONSUMER).bind(id);
                 let found = found.fetch_optional(self.store.pool()).await;
-                let failures: Option<i64> = found.map_err(LabError::doing("reading the attempts"))?;
+                let failures: Option<i64> = found.map_err(doing("reading the attempts"))?;
                 Ok(1 + failures.unwrap_or_default().unsigned_abs())
             }
 
@@ -117,8 +117,8 @@ macro_rules! impl_run_database {
                 &self,
                 message: &Message,
                 event: Option<aftercommit::outbox::Event>,
-            ) -> Result<(), LabError> {
-                let failed = || LabError::doing("committing an order");
+            ) -> Result<(), CommandError> {
+                let failed = || doing("committing an order");
                 let mut transaction = self.store.pool().begin().await.map_err(failed())?;
                 let order = sqlx::query(concat!("INSERT INTO orders (message_id) VALUES (", $first, ")"));
                 order.bind(id_of(message)).execute(&mut *transaction).await.map_err(failed())?;
@@ -126,19 +126,19 @@ macro_rules! impl_run_database {
                     let (outbox, events) = (self.store.outbox(), [event]);
                     let appended =
                         aftercommit::outbox::OutboxStore::append(&outbox, &mut *transaction, &events);
-                    appended.await.map_err(LabError::doing("appending an event"))?;
+                    appended.await.map_err(doing("appending an event"))?;
                 }
                 transaction.commit().await.map_err(failed())
             }
 
-            async fn orders(&self) -> Result<Vec<String>, LabError> {
+            async fn orders(&self) -> Result<Vec<String>, CommandError> {
                 let found = sqlx::query_scalar("SELECT message_id FROM orders").fetch_all(self.store.pool());
-                found.await.map_err(LabError::doing("reading the orders"))
+                found.await.map_err(doing("reading the orders"))
             }
 
-            async fn pending_events(&self) -> Result<u64, LabError> {
+            async fn pending_events(&self) -> Result<u64, CommandError> {
                 let backlog = aftercommit::outbox::OutboxStore::backlog(&self.store.outbox()).await;
-                Ok(backlog.map_err(LabError::doing("reading the outbox"))?.pending)
+                Ok(backlog.map_err(doing("reading the outbox"))?.pending)
             }
 
             fn inbox(&self) -> &dyn aftercommit::inbox::driver::InboxAdmin {
@@ -149,18 +149,18 @@ macro_rules! impl_run_database {
                 sqlx::query("DELETE FROM effects WHERE false").execute(self.store.pool()).await.is_ok()
             }
 
-            async fn write_effect(&self, message: &Message) -> Result<(), LabError> {
+            async fn write_effect(&self, message: &Message) -> Result<(), CommandError> {
                 let conn = self.store.pool().acquire().await;
-                let mut conn = conn.map_err(LabError::doing("acquiring a connection"))?;
-                effect(&mut conn, message).await.map_err(LabError::doing("writing the effect"))
+                let mut conn = conn.map_err(doing("acquiring a connection"))?;
+                effect(&mut conn, message).await.map_err(doing("writing the effect"))
             }
 
-            async fn write_record(&self, id: &str) -> Result<(), LabError> {
+            async fn write_record(&self, id: &str) -> Result<(), CommandError> {
                 let written = sqlx::query($record).bind(CONSUMER).bind(id).execute(self.store.pool()).await;
-                written.map(drop).map_err(LabError::doing("writing the inbox record"))
+                written.map(drop).map_err(doing("writing the inbox record"))
             }
 
-            async fn is_recorded(&self, id: &str) -> Result<bool, LabError> {
+            async fn is_recorded(&self, id: &str) -> Result<bool, CommandError> {
                 let sql = concat!(
                     "SELECT count(*) FROM inbox_messages",
                     " WHERE consumer_name = ",
@@ -170,11 +170,11 @@ macro_rules! impl_run_database {
                 );
                 let found =
                     sqlx::query_scalar(sql).bind(CONSUMER).bind(id).fetch_one(self.store.pool()).await;
-                let found: i64 = found.map_err(LabError::doing("reading the inbox"))?;
+                let found: i64 = found.map_err(doing("reading the inbox"))?;
                 Ok(found > 0)
             }
 
-            async fn write_both(&self, message: &Message) -> Result<bool, LabError> {
+            async fn write_both(&self, message: &Message) -> Result<bool, CommandError> {
                 let both = async {
                     let mut transaction = self.store.pool().begin().await?;
                     let record = sqlx::query($record).bind(CONSUMER).bind(id_of(message));
@@ -185,7 +185,7 @@ macro_rules! impl_run_database {
                     transaction.commit().await?;
                     Ok::<_, sqlx::Error>(true)
                 };
-                both.await.map_err(LabError::doing("writing the inbox record and the effect"))
+                both.await.map_err(doing("writing the inbox record and the effect"))
             }
         }
 

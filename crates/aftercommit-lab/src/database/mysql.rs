@@ -5,12 +5,13 @@ use aftercommit::sql::driver::mysql_server;
 use aftercommit::sql::sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Executor as _};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
 use super::common::impl_run_database;
 use super::server::{CONNECT_TIMEOUT, probe};
-use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
+use crate::error::doing;
 use crate::order::id_of;
 use crate::resource::Resource;
 
@@ -24,7 +25,7 @@ pub(super) struct MySql {
     location: String,
 }
 
-pub(super) async fn open(ctx: &RunContext) -> Result<MySql, LabError> {
+pub(super) async fn open(ctx: &RunContext) -> Result<MySql, CommandError> {
     let (database, server) = (ctx.schema(), mysql_server(&ctx.database)?);
     let socket = server.get_socket().map(|path| path.display().to_string());
     let address = socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()));
@@ -50,19 +51,15 @@ impl MySql {
         connection.close().await
     }
 
-    async fn create_storage(&self) -> Result<(), LabError> {
+    async fn create_storage(&self) -> Result<(), CommandError> {
         let created = self.execute_outside(format!("CREATE DATABASE {}", self.database)).await;
-        created
-            .map_err(LabError::doing(format!("creating the database {} on {}", self.database, self.location)))
+        created.map_err(doing(format!("creating the database {} on {}", self.database, self.location)))
     }
 
-    async fn remove_storage(&self) -> Result<(), LabError> {
+    async fn remove_storage(&self) -> Result<(), CommandError> {
         let removed = self.execute_outside(format!("DROP DATABASE IF EXISTS {}", self.database)).await;
         self.store.pool().close().await;
-        removed.map_err(LabError::doing(format!(
-            "removing the database {} from {}",
-            self.database, self.location
-        )))
+        removed.map_err(doing(format!("removing the database {} from {}", self.database, self.location)))
     }
 
     fn storage_resources(&self) -> Vec<Resource> {

@@ -5,12 +5,13 @@ use aftercommit::sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOpt
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::sql::{PgInbox, PgInboxOptions};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
 use super::common::{RECORD, impl_run_database};
 use super::server::{CONNECT_TIMEOUT, probe};
-use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
+use crate::error::doing;
 use crate::order::id_of;
 use crate::resource::Resource;
 
@@ -21,7 +22,7 @@ pub(super) struct Postgres {
     location: String,
 }
 
-pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
+pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, CommandError> {
     let schema = ctx.schema();
     let server = postgres_server(&ctx.database)?;
     let server = server.application_name("aftercommit-lab").options([("search_path", &schema)]);
@@ -29,7 +30,7 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
     probe(&server, &location).await?;
     let pool = PgPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
     let options = PgInboxOptions::default().schema(&*schema);
-    let options = options.map_err(LabError::doing("validating the schema name"))?;
+    let options = options.map_err(doing("validating the schema name"))?;
     let store = PgInbox::with_options(pool.connect_lazy_with(server.clone()), options);
     Ok(Postgres { store, schema, server, location })
 }
@@ -37,19 +38,19 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
 impl Postgres {
     const VERSION: &str = "SHOW server_version";
 
-    async fn create_storage(&self) -> Result<(), LabError> {
+    async fn create_storage(&self) -> Result<(), CommandError> {
         let sql = format!("CREATE SCHEMA {}", self.schema);
         let created = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
         let what = format!("creating the schema {} on {}", self.schema, self.location);
-        created.map(drop).map_err(LabError::doing(what))
+        created.map(drop).map_err(doing(what))
     }
 
-    async fn remove_storage(&self) -> Result<(), LabError> {
+    async fn remove_storage(&self) -> Result<(), CommandError> {
         let sql = format!("DROP SCHEMA IF EXISTS {} CASCADE", self.schema);
         let removed = sqlx::query(AssertSqlSafe(sql)).execute(self.store.pool()).await;
         self.store.pool().close().await;
         let what = format!("removing the schema {} from {}", self.schema, self.location);
-        removed.map(drop).map_err(LabError::doing(what))
+        removed.map(drop).map_err(doing(what))
     }
 
     fn storage_resources(&self) -> Vec<Resource> {

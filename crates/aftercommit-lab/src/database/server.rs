@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use aftercommit::sql::sqlx::{self, ConnectOptions, Connection as _};
+use aftercommit::sql::sqlx::{ConnectOptions, Connection as _};
+use aftercommit_diagnostics::command::CommandError;
 use tokio::time::timeout;
 
-use crate::LabError;
-use crate::error::timed_out;
+use crate::error::{doing, timed_out};
 
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -14,15 +14,11 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn probe(
     server: &impl ConnectOptions<Connection: Sized>,
     location: &str,
-) -> Result<(), LabError> {
-    let late =
-        |_| LabError::doing(format!("{location} did not respond within {CONNECT_TIMEOUT:?}"))(timed_out());
-    let first =
-        timeout(CONNECT_TIMEOUT, server.connect()).await.map_err(late)?.map_err(|error| match error {
-            sqlx::Error::Database(error) => {
-                LabError::doing(format!("{location} refused access"))(error.into_error())
-            }
-            error => LabError::doing(format!("{location} cannot be reached"))(error),
-        })?;
-    first.close().await.map_err(LabError::doing(format!("disconnecting from {location}")))
+) -> Result<(), CommandError> {
+    let late = |_| timed_out(format!("{location} did not respond within {CONNECT_TIMEOUT:?}"));
+    let first = timeout(CONNECT_TIMEOUT, server.connect()).await.map_err(late)?.map_err(|error| {
+        let what = if error.as_database_error().is_some() { "refused access" } else { "cannot be reached" };
+        doing(format!("{location} {what}"))(error)
+    })?;
+    first.close().await.map_err(doing(format!("disconnecting from {location}")))
 }

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use tokio::time::timeout;
 
 use super::Harness;
-use crate::LabError;
 use crate::error::timed_out;
 
 /// The timeout for each server.
@@ -21,7 +21,7 @@ pub(super) struct Created {
 
 impl Harness<'_> {
     /// Cleans up broker and database concurrently, so that an unresponsive one does not block the other.
-    pub(super) async fn tear_down(&self) -> Result<(), LabError> {
+    pub(super) async fn tear_down(&self) -> Result<(), CommandError> {
         let broker = remove_if_created(self.admin.remove(), &self.created.queue);
         let database = remove_if_created(self.db.remove(), &self.created.tables);
         let (broker, database) = tokio::join!(broker, database);
@@ -29,12 +29,12 @@ impl Harness<'_> {
     }
 
     /// Reports why cleanup failed, and each remaining resource with the command that deletes it.
-    pub(super) fn report_leftovers(&self, error: Option<&LabError>) {
+    pub(super) fn report_leftovers(&self, error: Option<&CommandError>) {
         let Some(error) = error else {
             return;
         };
-        if !matches!(error, LabError::Interrupted) {
-            self.watch.step(&format!("cleanup failed: {}", aftercommit_diagnostics::describe(error)));
+        if !matches!(error, CommandError::Interrupted) {
+            self.watch.step(&format!("cleanup failed: {error}"));
         }
         let queues = self.created.queue.load(Ordering::Relaxed).then(|| self.admin.resources());
         let tables = self.created.tables.load(Ordering::Relaxed).then(|| self.db.resources());
@@ -46,14 +46,14 @@ impl Harness<'_> {
 
 /// Clears `created` on success.
 async fn remove_if_created(
-    removing: impl Future<Output = Result<(), LabError>>,
+    removing: impl Future<Output = Result<(), CommandError>>,
     created: &AtomicBool,
-) -> Result<(), LabError> {
+) -> Result<(), CommandError> {
     if !created.load(Ordering::Relaxed) {
         return Ok(());
     }
-    let what = || format!("cleanup took longer than {CLEANUP_TIMEOUT:?}");
-    timeout(CLEANUP_TIMEOUT, removing).await.unwrap_or_else(|_| Err(LabError::doing(what())(timed_out())))?;
+    let late = |_| timed_out(format!("cleanup took longer than {CLEANUP_TIMEOUT:?}"));
+    timeout(CLEANUP_TIMEOUT, removing).await.map_err(late)??;
     created.store(false, Ordering::Relaxed);
     Ok(())
 }

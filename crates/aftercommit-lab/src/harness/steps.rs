@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use aftercommit_diagnostics::command::CommandError;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Harness;
-use crate::LabError;
 use crate::broker::QueueState;
+use crate::error::failed;
 use crate::plan::Crash;
 use crate::process::{Process, TIMEOUT};
 use crate::role::{Assignment, CRASH_EXIT_CODE, Consume, Role};
@@ -17,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Harness<'_> {
-    async fn start(&self, role: Role) -> Result<Process, LabError> {
+    async fn start(&self, role: Role) -> Result<Process, CommandError> {
         Process::start(&self.program, &Assignment { ctx: self.ctx.clone(), role }).await
     }
 
@@ -27,11 +28,11 @@ impl Harness<'_> {
         self.progress.delivered(tally.received);
     }
 
-    async fn run_to_exit(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
+    async fn run_to_exit(&self, role: Role, tally: &mut Tally) -> Result<i32, CommandError> {
         self.wait_for(self.start(role).await?, tally).await
     }
 
-    async fn wait_for(&self, mut process: Process, tally: &mut Tally) -> Result<i32, LabError> {
+    async fn wait_for(&self, mut process: Process, tally: &mut Tally) -> Result<i32, CommandError> {
         while let Some(line) = process.line_or_timeout().await? {
             self.record(tally, line);
         }
@@ -39,7 +40,7 @@ impl Harness<'_> {
     }
 
     /// Runs a producer or relay to its end, and returns its exit code.
-    pub(crate) async fn publish(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
+    pub(crate) async fn publish(&self, role: Role, tally: &mut Tally) -> Result<i32, CommandError> {
         let is_relay = matches!(role, Role::Relay { .. });
         self.progress.set_activity(if is_relay {
             "waiting for the crashed relay's lease"
@@ -49,7 +50,7 @@ impl Harness<'_> {
         let name = role.name();
         match self.run_to_exit(role, tally).await? {
             0 => Ok(0),
-            code => Err(LabError::failed(format!("the {name} {}", describe_exit(code)))),
+            code => Err(failed(format!("the {name} {}", describe_exit(code)))),
         }
     }
 
@@ -59,12 +60,12 @@ impl Harness<'_> {
         role: Consume,
         crash: Crash,
         tally: &mut Tally,
-    ) -> Result<i32, LabError> {
+    ) -> Result<i32, CommandError> {
         self.run_to_crash(Role::Consumer(Consume { crash: Some(crash), ..role }), tally).await
     }
 
     /// Runs a process until its injected crash, and returns its exit code.
-    pub(crate) async fn run_to_crash(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
+    pub(crate) async fn run_to_crash(&self, role: Role, tally: &mut Tally) -> Result<i32, CommandError> {
         let (name, before) = (role.name(), tally.crashes);
         let is_consumer = matches!(role, Role::Consumer(_));
         self.progress.set_activity(if is_consumer {
@@ -74,34 +75,28 @@ impl Harness<'_> {
         });
         let code = self.run_to_exit(role, tally).await?;
         if code != i32::from(CRASH_EXIT_CODE) {
-            return Err(LabError::failed(format!(
-                "the {name} that was meant to crash {}",
-                describe_exit(code)
-            )));
+            return Err(failed(format!("the {name} that was meant to crash {}", describe_exit(code))));
         }
         // SIGKILL gives the same code.
         if tally.crashes == before {
-            return Err(LabError::failed(format!("the {name} was killed externally before its crash point")));
+            return Err(failed(format!("the {name} was killed externally before its crash point")));
         }
         Ok(code)
     }
 
     /// Starts a lease holder, and waits until its handler runs.
-    pub(crate) async fn start_holder(&self, role: Role, tally: &mut Tally) -> Result<Process, LabError> {
+    pub(crate) async fn start_holder(&self, role: Role, tally: &mut Tally) -> Result<Process, CommandError> {
         self.progress.set_activity("waiting for a consumer to acquire the lease");
         let mut process = self.start(role).await?;
         let Some(line) = process.line_or_timeout().await? else {
-            return Err(LabError::failed(format!(
-                "the lease holder {}",
-                describe_exit(process.exit_code().await?)
-            )));
+            return Err(failed(format!("the lease holder {}", describe_exit(process.exit_code().await?))));
         };
         self.record(tally, line);
         Ok(process)
     }
 
     /// Freezes a process at a moment when it holds no SQLite write lock, which would block every other process.
-    pub(crate) async fn freeze(&self, process: &Process) -> Result<(), LabError> {
+    pub(crate) async fn freeze(&self, process: &Process) -> Result<(), CommandError> {
         const ATTEMPTS: usize = 5;
         for _ in 0..ATTEMPTS {
             process.freeze().await;
@@ -111,13 +106,13 @@ impl Harness<'_> {
             process.resume();
             sleep(POLL_INTERVAL).await;
         }
-        Err(LabError::failed(format!(
+        Err(failed(format!(
             "the database or queue was not writable in any of {ATTEMPTS} attempts to freeze the holder"
         )))
     }
 
     /// Lets a holder's handler return, resuming the process if it is frozen. Returns its exit code.
-    pub(crate) async fn stop_holder(&self, process: Process, tally: &mut Tally) -> Result<i32, LabError> {
+    pub(crate) async fn stop_holder(&self, process: Process, tally: &mut Tally) -> Result<i32, CommandError> {
         self.progress.set_activity("waiting for a lease holder to finish");
         process.terminate();
         process.resume();
@@ -125,7 +120,7 @@ impl Harness<'_> {
     }
 
     /// Waits until the broker has noticed the consumer's exit and released its messages.
-    pub(crate) async fn wait_until_idle(&self) -> Result<QueueState, LabError> {
+    pub(crate) async fn wait_until_idle(&self) -> Result<QueueState, CommandError> {
         let end = Instant::now() + TIMEOUT;
         loop {
             let state = self.admin.inspect().await?;
@@ -133,7 +128,7 @@ impl Harness<'_> {
                 return Ok(state);
             }
             if Instant::now() > end {
-                return Err(LabError::failed(format!(
+                return Err(failed(format!(
                     "{} still has a consumer or unsettled messages {TIMEOUT:?} after its consumer exited",
                     self.ctx.queue()
                 )));
@@ -144,15 +139,15 @@ impl Harness<'_> {
 
     /// Like [`drain`](Self::drain), but a non-zero exit code is an error, so that unprocessed messages are not counted
     /// as lost.
-    pub(crate) async fn drain_cleanly(&self, role: Consume, tally: &mut Tally) -> Result<(), LabError> {
+    pub(crate) async fn drain_cleanly(&self, role: Consume, tally: &mut Tally) -> Result<(), CommandError> {
         match self.drain(role, tally).await? {
             0 => Ok(()),
-            code => Err(LabError::failed(format!("the consumer draining the queue {}", describe_exit(code)))),
+            code => Err(failed(format!("the consumer draining the queue {}", describe_exit(code)))),
         }
     }
 
     /// Runs consumers until the queue is empty, and returns the last one's exit code.
-    pub(crate) async fn drain(&self, role: Consume, tally: &mut Tally) -> Result<i32, LabError> {
+    pub(crate) async fn drain(&self, role: Consume, tally: &mut Tally) -> Result<i32, CommandError> {
         self.progress.set_activity("draining the queue");
         let mut has_backlog = false;
         loop {
@@ -166,7 +161,12 @@ impl Harness<'_> {
 
     /// With `has_backlog`, waits for the consumer's first log line. The queue looks empty while a message is in flight,
     /// and stopping the consumer then would release the message again.
-    async fn drain_once(&self, role: Consume, has_backlog: bool, tally: &mut Tally) -> Result<i32, LabError> {
+    async fn drain_once(
+        &self,
+        role: Consume,
+        has_backlog: bool,
+        tally: &mut Tally,
+    ) -> Result<i32, CommandError> {
         let before = tally.lines.len();
         let mut process = self.start(Role::Consumer(role)).await?;
         let mut polls = interval(POLL_INTERVAL);
@@ -183,7 +183,7 @@ impl Harness<'_> {
                 },
                 _ = polls.tick() => {
                     if last.elapsed() > TIMEOUT {
-                        return Err(LabError::failed(format!("a consumer logged nothing for {TIMEOUT:?}")));
+                        return Err(failed(format!("a consumer logged nothing for {TIMEOUT:?}")));
                     }
                     let quiet = tally.done >= tally.published || last.elapsed() > IDLE_TIMEOUT;
                     let is_due = !has_backlog || tally.lines.len() > before;

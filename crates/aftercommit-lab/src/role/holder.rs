@@ -3,33 +3,34 @@
 use std::sync::Arc;
 
 use aftercommit::{Failure, Lease, connect};
+use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::journal::Journal;
-use crate::LabError;
 use crate::context::RunContext;
 use crate::database::{self, ExternalCall, RunDatabase};
+use crate::error::doing;
 
 pub(super) async fn run(
     ctx: &RunContext,
     is_fenced: bool,
     stop: impl Future<Output = ()> + Send,
-) -> Result<(), LabError> {
+) -> Result<(), CommandError> {
     let db = database::open(ctx).await?;
-    let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the consumer"))?;
+    let broker = connect(&ctx.broker).await.map_err(doing("connecting the consumer"))?;
     let subscription = ctx.subscription()?.with_prefetch(1)?;
     let (respond, response) = watch::channel(false);
     let holder = Holder { journal: Journal::new(ctx, None), db: Arc::clone(&db), response, is_fenced };
     let running = db
         .start_holder(broker, subscription, Box::new(holder))
         .await
-        .map_err(LabError::doing("starting the consumer"))?;
+        .map_err(doing("starting the consumer"))?;
     stop.await;
     // First, so that the consumer starts no further attempt.
     running.shut_down();
     respond.send_replace(true);
-    running.ended().await.map_err(LabError::doing("consuming"))
+    running.ended().await.map_err(doing("consuming"))
 }
 
 struct Holder {

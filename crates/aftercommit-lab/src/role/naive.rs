@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::{Acker, Delivery, Settled, Source};
+use aftercommit_diagnostics::command::CommandError;
 
 use tokio::time::timeout;
 
 use super::assignment::Method;
 use super::journal::{Journal, Receipt};
-use crate::LabError;
 use crate::database::{HandlerLog as _, RunDatabase};
+use crate::error::doing;
 use crate::order::{Order, id_of};
 use crate::plan::Crash;
 
@@ -32,7 +33,7 @@ impl Naive {
         mut self,
         mut source: Box<dyn Source>,
         stop: impl Future<Output = ()>,
-    ) -> Result<(), LabError> {
+    ) -> Result<(), CommandError> {
         let mut stop = std::pin::pin!(stop);
         loop {
             let received = tokio::select! {
@@ -40,14 +41,14 @@ impl Naive {
                 () = &mut stop => break,
                 received = source.recv(1) => received,
             };
-            for delivery in received.map_err(LabError::doing("receiving"))? {
+            for delivery in received.map_err(doing("receiving"))? {
                 self.handle(&mut *source, delivery).await?;
             }
         }
-        source.close().await.map_err(LabError::doing("closing the source"))
+        source.close().await.map_err(doing("closing the source"))
     }
 
-    async fn handle(&mut self, source: &mut dyn Source, delivery: Delivery) -> Result<(), LabError> {
+    async fn handle(&mut self, source: &mut dyn Source, delivery: Delivery) -> Result<(), CommandError> {
         let hint = source.capabilities().hint;
         let receipt = self.journal.receipt(&delivery.message, delivery.redelivered, hint).await;
         self.journal.received(&receipt);
@@ -67,7 +68,7 @@ impl Naive {
         source: &mut dyn Source,
         receipt: &Receipt,
         acker: Box<dyn Acker>,
-    ) -> Result<(), LabError> {
+    ) -> Result<(), CommandError> {
         let settled = acknowledge(acker).await?;
         // A staged acknowledgement has not reached the broker, so a crash would lose nothing. Crash at a later message.
         if self.should_crash(receipt) && settled != Settled::Staged {
@@ -82,7 +83,11 @@ impl Naive {
         Ok(())
     }
 
-    async fn two_transactions(&mut self, receipt: &Receipt, acker: Box<dyn Acker>) -> Result<(), LabError> {
+    async fn two_transactions(
+        &mut self,
+        receipt: &Receipt,
+        acker: Box<dyn Acker>,
+    ) -> Result<(), CommandError> {
         let id = id_of(&receipt.message);
         if self.db.is_recorded(&id).await? {
             self.journal.settling(receipt);
@@ -93,12 +98,12 @@ impl Naive {
         acknowledge(acker).await.map(drop)
     }
 
-    async fn no_inbox(&mut self, receipt: &Receipt, acker: Box<dyn Acker>) -> Result<(), LabError> {
+    async fn no_inbox(&mut self, receipt: &Receipt, acker: Box<dyn Acker>) -> Result<(), CommandError> {
         self.effect(receipt).await?;
         acknowledge(acker).await.map(drop)
     }
 
-    async fn effect(&mut self, receipt: &Receipt) -> Result<(), LabError> {
+    async fn effect(&mut self, receipt: &Receipt) -> Result<(), CommandError> {
         self.db.write_effect(&receipt.message).await?;
         self.journal.handled(&receipt.message);
         self.journal.settling(receipt);
@@ -123,6 +128,6 @@ impl Naive {
 }
 
 #[expect(clippy::disallowed_methods, reason = "naive consumers acknowledge without evidence")]
-async fn acknowledge(acker: Box<dyn Acker>) -> Result<Settled, LabError> {
-    acker.ack().await.map_err(LabError::doing("acknowledging"))
+async fn acknowledge(acker: Box<dyn Acker>) -> Result<Settled, CommandError> {
+    acker.ack().await.map_err(doing("acknowledging"))
 }

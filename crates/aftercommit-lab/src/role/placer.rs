@@ -4,23 +4,25 @@ use std::time::Instant;
 
 use aftercommit::outbox::Event;
 use aftercommit::{Outgoing, connect};
+use aftercommit_diagnostics::command::CommandError;
 
 use super::assignment::Placing;
 use super::journal::{Journal, Sender};
 use crate::context::RunContext;
-use crate::{LabError, database};
+use crate::database;
+use crate::error::doing;
 
 /// Places the orders in sequence, until they are done or it reaches its crash point.
-pub(super) async fn run(ctx: &RunContext, role: Placing) -> Result<(), LabError> {
+pub(super) async fn run(ctx: &RunContext, role: Placing) -> Result<(), CommandError> {
     let (db, journal) = (database::open(ctx).await?, Journal::new(ctx, None));
     let mut publisher = None;
     if !role.uses_outbox {
-        let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the producer"))?;
-        publisher = Some(broker.publisher().await.map_err(LabError::doing("opening a publisher"))?);
+        let broker = connect(&ctx.broker).await.map_err(doing("connecting the producer"))?;
+        publisher = Some(broker.publisher().await.map_err(doing("opening a publisher"))?);
     }
     for order in role.orders {
         let (message, since) = (order.message(), Instant::now());
-        let event = Event::new(ctx.route(), message.clone()).map_err(LabError::doing("creating an event"))?;
+        let event = Event::new(ctx.route(), message.clone()).map_err(doing("creating an event"))?;
         db.place(&message, role.uses_outbox.then_some(event)).await?;
         journal.sent(Sender::Producer, &message, since, "order_committed");
         if role.crash_after == Some(order) {
@@ -28,7 +30,7 @@ pub(super) async fn run(ctx: &RunContext, role: Placing) -> Result<(), LabError>
         }
         if let Some(publisher) = &publisher {
             let published = publisher.publish(Outgoing::new(ctx.route(), message.clone())).await;
-            published.map_err(LabError::doing("publishing an order"))?;
+            published.map_err(doing("publishing an order"))?;
             journal.sent(Sender::Producer, &message, since, "confirmed");
         }
     }

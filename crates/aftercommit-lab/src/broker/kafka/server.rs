@@ -4,12 +4,11 @@ use std::time::Duration;
 use aftercommit::kafka::Config;
 use aftercommit::kafka::driver::client_config;
 use aftercommit_diagnostics::Advice;
+use aftercommit_diagnostics::command::CommandError;
 use futures_util::future::select_ok;
 use rdkafka::config::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::LabError;
 
 /// Kafka's address and credentials, as the run's consumers and publishers use them.
 pub(super) struct Server {
@@ -21,12 +20,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
+    pub(super) fn of_url(text: &str) -> Result<Self, CommandError> {
         let config = client_config(&Config::new(text)?.with_client_id("aftercommit-lab"));
         let hosts = config.get("bootstrap.servers").unwrap_or_default().split([',', ' ']);
         let hosts: Vec<_> = hosts.filter(|text| !text.is_empty()).map(host).collect();
         if hosts.is_empty() {
-            return Err(LabError::Usage(
+            return Err(CommandError::Usage(
                 "bootstrap.servers names no host; add one, or remove it from the URL".to_owned(),
             ));
         }
@@ -41,12 +40,12 @@ impl Server {
 
     /// Checks that some host accepts a TCP connection. librdkafka reports all connection problems as one generic
     /// failure.
-    pub(super) async fn check_reachable(&self, limit: Duration) -> Result<(), LabError> {
+    pub(super) async fn check_reachable(&self, limit: Duration) -> Result<(), CommandError> {
         let tries = self.hosts.iter().map(|address| Box::pin(TcpStream::connect(without_brackets(address))));
         let tried = timeout(limit, select_ok(tries)).await;
         let tried = tried.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let what = format!("Kafka at {} cannot be reached", self.address());
-        tried.map(drop).map_err(LabError::advised(what, Advice::UNKNOWN_HOST.text))
+        tried.map(drop).map_err(CommandError::context_or(what, Advice::UNKNOWN_HOST.text))
     }
 
     /// The first host and port, unless TLS is in use.
@@ -106,7 +105,7 @@ mod tests {
     fn bootstrap_servers_property_replaces_the_hosts() {
         let server = Server::of_url("kafka://?bootstrap.servers=PLAINTEXT://one:1,%20two,").unwrap();
         assert_eq!(server.address(), "one:1,two:9092");
-        assert!(matches!(Server::of_url("kafka://?bootstrap.servers=,"), Err(LabError::Usage(_))));
+        assert!(matches!(Server::of_url("kafka://?bootstrap.servers=,"), Err(CommandError::Usage(_))));
     }
 
     #[test]

@@ -1,10 +1,10 @@
 use aftercommit::pulsar::Config;
 use aftercommit::pulsar::driver::{Rest, api_reason};
+use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 use ureq::http::Method;
 
 use super::TIMEOUT;
-use crate::LabError;
 use crate::error::pulsar::Error;
 
 const MAX_VERSION_LEN: usize = 64;
@@ -13,7 +13,7 @@ const MAX_VERSION_LEN: usize = 64;
 pub(super) struct Server(Rest);
 
 impl Server {
-    pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
+    pub(super) fn of_url(text: &str) -> Result<Self, CommandError> {
         Ok(Self(Rest::new(Config::new(text)?.with_request_timeout(TIMEOUT)?)))
     }
 

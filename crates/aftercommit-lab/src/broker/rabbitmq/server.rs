@@ -1,8 +1,7 @@
 use aftercommit::rabbitmq::Config;
+use aftercommit_diagnostics::command::CommandError;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use url::{Host, Url};
-
-use crate::LabError;
 
 /// RabbitMQ's address and credentials, from a URL that the facade has already validated.
 pub(super) struct Server {
@@ -11,9 +10,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
+    pub(super) fn of_url(text: &str) -> Result<Self, CommandError> {
         // The parsers' errors could quote the URL.
-        let invalid = || LabError::Usage("the RabbitMQ URL is not valid".to_owned());
+        let invalid = || CommandError::Usage("the RabbitMQ URL is not valid".to_owned());
         // An experiment runs on one node.
         let text =
             aftercommit::core::driver::settings::url_per_host(text).into_iter().next().ok_or_else(invalid)?;
