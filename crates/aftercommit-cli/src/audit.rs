@@ -14,9 +14,9 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::AuditArgs;
-use crate::database::{Database, DatabaseLabel};
+use crate::database::{Access, DatabaseLabel};
 use crate::inbox::error::failed;
-use crate::interrupt::{stoppable, unless_stopped};
+use crate::interrupt::unless_stopped;
 use crate::table::{or_dash, print_table, printable, to_the_second};
 use crate::{exit, output};
 
@@ -54,21 +54,15 @@ pub(crate) async fn record(
 pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CommandError> {
     let (url, config) = args.connection.resolve()?;
     let store = args.store.with_config(config.as_ref());
-    stoppable("closing the database", async |stop| {
-        let database =
-            unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
-        let read = async {
-            let admin = database.admin_for(Role::Reader, failed).await?;
-            match args.change {
-                Some(change) => discarded::list(admin.control(), change, args).await,
-                None => list(admin.control(), args).await,
+    let access = Access { url: &url, store: &store, label: DatabaseLabel::ONLY, role: Role::Reader, failed };
+    access
+        .run("closing the database", async |admin, stop| match args.change {
+            Some(change) => {
+                unless_stopped(stop, "the database", discarded::list(admin.control(), change, args)).await
             }
-        };
-        let code = unless_stopped(stop, "the database", read).await;
-        database.close().await;
-        code
-    })
-    .await
+            None => unless_stopped(stop, "the database", list(admin.control(), args)).await,
+        })
+        .await
 }
 
 async fn list(control: &dyn ConsumerControl, args: &AuditArgs) -> Result<u8, CommandError> {

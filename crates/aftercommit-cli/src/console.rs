@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::ConsoleArgs;
 use crate::audit::operator_name;
-use crate::database::{Database, DatabaseLabel};
+use crate::database::{self, DatabaseLabel, Purpose};
 use crate::doctor::Subject;
-use crate::interrupt::{stoppable, unless_stopped};
+use crate::interrupt::stoppable;
 use crate::{exit, output};
 
 const DEFAULT_PORT: u16 = 8740;
@@ -32,10 +32,10 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
     let server = Server { prefix: args.path_prefix.clone().unwrap_or_default(), ..server };
     // Safe to abort at any point, because changes commit in batches.
     stoppable("finishing the current batch", async |stop| {
-        let database =
-            unless_stopped(stop, "the database", Database::open(&url, &store, DatabaseLabel::ONLY)).await?;
         let role = if args.read_only { Role::Reader } else { Role::Operator };
-        let admin = unless_stopped(stop, "the database", database.admin_for(role, refused)).await?;
+        let access =
+            database::Access { url: &url, store: &store, label: DatabaseLabel::ONLY, role, failed: refused };
+        let (database, admin) = access.open(Purpose::Operator, stop).await?;
         let admin = retention.into_iter().fold(admin, Admin::retention);
         let (name, subject) =
             (database.name(), Arc::new(Subject::of_console(url, config, retention, &store)));

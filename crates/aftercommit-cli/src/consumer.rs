@@ -15,9 +15,8 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
-use crate::database::Database;
+use crate::database::Access;
 use crate::inbox::error::{LABEL, failed};
-use crate::interrupt::{stoppable, unless_stopped};
 use crate::table::printable;
 use crate::{audit, exit, output};
 
@@ -28,23 +27,22 @@ pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CommandError> {
     let (url, config) = target.connection.resolve()?;
     let store = target.store.with_config(config.as_ref());
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
-    stoppable("closing the database", async |stop| {
-        let database = unless_stopped(stop, "the database", Database::open(&url, &store, LABEL)).await?;
-        let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database, stop)).await;
-        database.close().await;
-        done.unwrap_or(Err(CommandError::Interrupted))
-    })
-    .await
+    let role = if matches!(command, ConsumerCommand::List(_)) { Role::Reader } else { Role::Operator };
+    let access = Access { url: &url, store: &store, label: LABEL, role, failed };
+    access
+        .run("closing the database", async |admin, stop| {
+            let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), admin, stop)).await;
+            done.unwrap_or(Err(CommandError::Interrupted))
+        })
+        .await
 }
 
 async fn execute(
     command: &ConsumerCommand,
     consumer: Option<&ConsumerName>,
-    database: &Database,
+    admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
-    let role = if matches!(command, ConsumerCommand::List(_)) { Role::Reader } else { Role::Operator };
-    let admin = &database.admin_for(role, failed).await?;
     let stored = match consumer {
         Some(name) => Some(ConsumerName::new(known::stored_name(admin, name.as_str()).await)?),
         None => None,

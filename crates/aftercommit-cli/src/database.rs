@@ -1,5 +1,6 @@
 //! Chooses the database by its URL, and opens it. What differs between the databases is behind [`Backend`].
 
+mod access;
 #[cfg(feature = "_database")]
 mod backend;
 #[cfg(feature = "mysql")]
@@ -21,6 +22,7 @@ use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{Advice, DatabaseKind, describe};
 
+pub(crate) use self::access::Access;
 #[cfg(feature = "_database")]
 use self::backend::Backend;
 use crate::args::StoreArgs;
@@ -155,6 +157,20 @@ impl Database {
 
     pub(crate) fn product(&self) -> &'static str {
         with_store!(self, |store| store.product())
+    }
+
+    /// Closes the database if a step of opening it has failed.
+    pub(crate) async fn close_on_error<T>(
+        self,
+        step: Result<T, CommandError>,
+    ) -> Result<(Self, T), CommandError> {
+        match step {
+            Ok(value) => Ok((self, value)),
+            Err(error) => {
+                self.close().await;
+                Err(error)
+            }
+        }
     }
 
     /// Closing the last connection to an SQLite file removes its write-ahead log. It gives up after a few seconds, because

@@ -15,31 +15,29 @@ use tokio_util::sync::CancellationToken;
 use self::error::{LABEL, failed};
 use crate::args::inbox::RecordsCommand;
 use crate::consumer::known;
-use crate::database::Database;
-use crate::interrupt::{stoppable, unless_stopped};
+use crate::database::Access;
+use crate::interrupt::unless_stopped;
 
 pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CommandError> {
     let url = command.resolve()?;
-    stoppable("finishing the current batch", async |stop| {
-        let records = command.records();
-        let opened = Database::open(&url, &records.store, LABEL);
-        let database = unless_stopped(stop, "the database", opened).await?;
-        let admin = &unless_stopped(stop, "the database", database.admin_for(role(&command), failed)).await?;
-        known::warn(admin, records.consumer(), stop).await?;
-        let inbox = admin.inbox();
-        let done = match &command {
-            RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
-            RecordsCommand::Show(args) => show::run(args, admin, stop).await,
-            RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
-            RecordsCommand::Prune(args) => prune::run(args, admin, stop).await,
-            RecordsCommand::Forget(args) => {
-                unless_stopped(stop, "the database", forget::run(args, admin, stop)).await
+    let command = &command;
+    let records = command.records();
+    let access = Access { url: &url, store: &records.store, label: LABEL, role: role(command), failed };
+    access
+        .run("finishing the current batch", async |admin, stop| {
+            known::warn(admin, records.consumer(), stop).await?;
+            let inbox = admin.inbox();
+            match command {
+                RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
+                RecordsCommand::Show(args) => show::run(args, admin, stop).await,
+                RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
+                RecordsCommand::Prune(args) => prune::run(args, admin, stop).await,
+                RecordsCommand::Forget(args) => {
+                    unless_stopped(stop, "the database", forget::run(args, admin, stop)).await
+                }
             }
-        };
-        database.close().await;
-        done
-    })
-    .await
+        })
+        .await
 }
 
 const fn role(command: &RecordsCommand) -> Role {

@@ -10,11 +10,9 @@ use aftercommit::admin::driver::EventAction;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::driver::admin::Role;
 use aftercommit_diagnostics::command::CommandError;
-use tokio_util::sync::CancellationToken;
 
 use crate::args::outbox::OutboxCommand;
-use crate::database::{Database, DatabaseLabel};
-use crate::interrupt::{self, stoppable};
+use crate::database::{Access, DatabaseLabel};
 use crate::relay::TABLES_ADVICE;
 
 const ON_INTERRUPT: &str = "finishing the current batch";
@@ -25,30 +23,30 @@ pub(crate) async fn run(mut command: OutboxCommand) -> Result<u8, CommandError> 
     let filter = command.filter()?;
     let url = command.events_mut().resolve()?;
     let command = &command;
+    let store = &command.events().store;
+    let access = Access { url: &url, store, label: LABEL, role: role(command), failed };
     // Safe to abort at any point, because each event changes atomically.
-    stoppable(ON_INTERRUPT, async |stop| {
-        let events = command.events();
-        let opened = Database::open(&url, &events.store, LABEL);
-        let database = unless_stopped(stop, opened).await?;
-        let admin = &unless_stopped(stop, database.admin_for(role(command), failed)).await?;
-        let outbox = admin.outbox();
-        let done = match command {
-            OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
-            OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
-            OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
-            OutboxCommand::Retry(args) => {
-                action::run(EventAction::Retry, &args.action, filter, admin, stop).await
+    access
+        .run(ON_INTERRUPT, async |admin, stop| {
+            let outbox = admin.outbox();
+            match command {
+                OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
+                OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
+                OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
+                OutboxCommand::Retry(args) => {
+                    action::run(EventAction::Retry, &args.action, filter, admin, stop).await
+                }
+                OutboxCommand::Cancel(args) => {
+                    action::run(EventAction::Cancel, args, filter, admin, stop).await
+                }
+                OutboxCommand::Discard(args) => {
+                    let action =
+                        if args.pending { EventAction::DiscardPending } else { EventAction::Discard };
+                    action::run(action, &args.action, filter, admin, stop).await
+                }
             }
-            OutboxCommand::Cancel(args) => action::run(EventAction::Cancel, args, filter, admin, stop).await,
-            OutboxCommand::Discard(args) => {
-                let action = if args.pending { EventAction::DiscardPending } else { EventAction::Discard };
-                action::run(action, &args.action, filter, admin, stop).await
-            }
-        };
-        database.close().await;
-        done
-    })
-    .await
+        })
+        .await
 }
 
 const fn role(command: &OutboxCommand) -> Role {
@@ -59,13 +57,6 @@ const fn role(command: &OutboxCommand) -> Role {
         OutboxCommand::Discard(args) => &args.action,
     };
     if action.dry_run { Role::Reader } else { Role::Operator }
-}
-
-async fn unless_stopped<T>(
-    stop: &CancellationToken,
-    operation: impl Future<Output = Result<T, CommandError>>,
-) -> Result<T, CommandError> {
-    interrupt::unless_stopped(stop, "the database", operation).await
 }
 
 fn failed(error: StoreError) -> CommandError {

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::args::DatabaseArgs;
 use crate::args::status::{StatusArgs, StatusCommand};
 use crate::consumer::known;
-use crate::database::{Database, DatabaseLabel};
+use crate::database::{Access, DatabaseLabel};
 use crate::inbox::error::failed;
-use crate::interrupt::{stoppable, unless_stopped};
+use crate::interrupt::unless_stopped;
 use crate::table::{counted, to_the_second};
 use crate::{audit, exit, output};
 
@@ -23,22 +23,17 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
     let target = args.target();
     let (url, config) = target.connection.resolve()?;
     let store = target.store.with_config(config.as_ref());
-    stoppable("closing the database", async |stop| {
-        let open = Database::open(&url, &store, DatabaseLabel::ONLY);
-        let database = unless_stopped(stop, "the database", open).await?;
-        let role = if args.command.is_some() { Role::Operator } else { Role::Reader };
-        let admin = unless_stopped(stop, "the database", database.admin_for(role, failed)).await?;
-        let done = match &args.command {
-            None => unless_stopped(stop, "the database", show(&admin, args)).await,
+    let role = if args.command.is_some() { Role::Operator } else { Role::Reader };
+    let access = Access { url: &url, store: &store, label: DatabaseLabel::ONLY, role, failed };
+    access
+        .run("closing the database", async |admin, stop| match &args.command {
+            None => unless_stopped(stop, "the database", show(admin, args)).await,
             Some(StatusCommand::Acknowledge { consumer, .. }) => {
-                acknowledge(&admin, consumer, target.json, stop).await
+                acknowledge(admin, consumer, target.json, stop).await
             }
-            Some(StatusCommand::ForgetRelays(_)) => forget_relays(&admin, target.json, stop).await,
-        };
-        database.close().await;
-        done
-    })
-    .await
+            Some(StatusCommand::ForgetRelays(_)) => forget_relays(admin, target.json, stop).await,
+        })
+        .await
 }
 
 async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CommandError> {

@@ -19,10 +19,7 @@ pub(super) async fn attach(
     let (database, _) = target.open_database(Purpose::Operator).await?;
     let attached: Result<(), CommandError> =
         with_store!(&database, |store| target.wait_for_database(checked(letters, store.clone())).await);
-    if let Err(error) = attached {
-        database.close().await;
-        return Err(error);
-    }
+    let (database, ()) = database.close_on_error(attached).await?;
     Ok(Some(database))
 }
 

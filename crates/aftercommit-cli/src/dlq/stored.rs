@@ -14,9 +14,8 @@ use super::target::Target;
 use super::{RETRY_ADVICE, store_failed, unread};
 use crate::args::{DeadLetterArgs, MoveArgs};
 use crate::consumer::known;
-use crate::database::{Database, Purpose};
+use crate::database::{Access, Purpose};
 use crate::inbox::error::LABEL;
-use crate::interrupt::unless_stopped;
 use crate::{audit, exit, output};
 
 pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> Result<u8, CommandError> {
@@ -61,11 +60,10 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
             "--source and --to are the same; pass the new source as --to".to_owned(),
         ));
     }
-    let open = Database::open(&url, &store, LABEL);
-    let database = unless_stopped(stop, "the database", open).await?;
+    let access =
+        Access { url: &url, store: &store, label: LABEL, role: Role::Operator, failed: store_failed };
+    let (database, admin) = access.open(Purpose::Operator, stop).await?;
     let code = async {
-        let admin =
-            unless_stopped(stop, "the database", database.admin_for(Role::Operator, store_failed)).await?;
         let mut total = Total::new("moved", "moved", args.json);
         known::warn(&admin, Some(consumer), stop).await?;
         let recording = audit::record(&admin, &Operation::Move(consumer, source, &to), false, stop).await?;

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::args::SelectionArgs;
 use crate::config::{Config, broker_url, database_url};
 use crate::consumer::known;
-use crate::database::{Database, Purpose, connect_to_broker};
+use crate::database::{Access, Database, Purpose, connect_to_broker};
 use crate::inbox::error::LABEL;
 use crate::interrupt::unless_stopped;
 use crate::table::counted;
@@ -124,10 +124,11 @@ impl<'a> Target<'a> {
     pub(super) async fn open_database(&self, purpose: Purpose) -> Result<(Database, Admin), CommandError> {
         let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
         let store = self.args.store.with_config(self.config.as_ref());
-        let database = self.wait_for_database(Database::open_for(purpose, &url, &store, LABEL)).await?;
-        let admin = self.wait_for_database(database.admin_for(self.role, super::store_failed)).await?;
-        known::warn(&admin, self.consumer(), self.stop).await?;
-        Ok((database, admin))
+        let access =
+            Access { url: &url, store: &store, label: LABEL, role: self.role, failed: super::store_failed };
+        let (database, admin) = access.open(purpose, self.stop).await?;
+        let warned = known::warn(&admin, self.consumer(), self.stop).await;
+        database.close_on_error(warned.map(|()| admin)).await
     }
 
     /// Opens the database for one operation.

@@ -1,5 +1,6 @@
 //! `outbox list`, `outbox show` and `outbox stats`.
 
+use aftercommit::core::StoreError;
 use aftercommit::outbox::OutboxAdmin;
 use aftercommit::outbox::admin::{Group, OutboxEntry, OutboxFilter, Status};
 use aftercommit_diagnostics::command::CommandError;
@@ -7,11 +8,19 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::scheduled::{Found, find};
-use super::{NOT_FOUND, failed, format, unless_stopped};
+use super::{NOT_FOUND, failed, format};
 use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
+use crate::interrupt::unless_stopped;
 use crate::table::{counted, print_table};
 use crate::{exit, message, output, shell};
+
+async fn read<T>(
+    stop: &CancellationToken,
+    query: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, CommandError> {
+    unless_stopped(stop, "the database", async { query.await.map_err(failed) }).await
+}
 
 pub(super) async fn list(
     args: &ListArgs,
@@ -22,14 +31,12 @@ pub(super) async fn list(
     // One more shows whether the list is complete.
     let limit = args.limit.saturating_add(1);
     let list = if args.scheduled { outbox.list_scheduled(filter, limit) } else { outbox.list(filter, limit) };
-    let query = async { list.await.map_err(failed) };
-    let mut entries = unless_stopped(stop, query).await?;
+    let mut entries = read(stop, list).await?;
     let end = truncate(&mut entries, args.limit);
     let room = args.limit - entries.len();
     let mut scheduled = Vec::new();
     if !args.scheduled && filter.status.is_none() {
-        let query = outbox.list_scheduled(filter, room.saturating_add(1));
-        scheduled = unless_stopped(stop, async { query.await.map_err(failed) }).await?;
+        scheduled = read(stop, outbox.list_scheduled(filter, room.saturating_add(1))).await?;
     }
     let scheduled_end = truncate(&mut scheduled, room);
     if args.events.json {
@@ -81,8 +88,7 @@ pub(super) async fn show(
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
-    let query = async { find(outbox, &args.id).await.map_err(failed) };
-    let Some(Found { entry, message, is_scheduled }) = unless_stopped(stop, query).await? else {
+    let Some(Found { entry, message, is_scheduled }) = read(stop, find(outbox, &args.id)).await? else {
         const CAUSES: &str = "it was published and deleted after its retention, or discarded or cancelled (see `aftercommit audit --id ID`), \
              or its transaction was rolled back";
         output::err(format!("{NOT_FOUND}: {CAUSES}"));
@@ -110,10 +116,10 @@ pub(super) async fn stats(
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
-    let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
+    let groups = read(stop, outbox.stats(filter)).await?;
     let scheduled = match filter.status {
         Some(_) => Vec::new(),
-        None => unless_stopped(stop, async { outbox.scheduled_stats(filter).await.map_err(failed) }).await?,
+        None => read(stop, outbox.scheduled_stats(filter)).await?,
     };
     if args.events.json {
         let objects = |groups: &[Group]| Value::from_iter(groups.iter().map(object));
