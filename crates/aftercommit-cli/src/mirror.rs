@@ -51,19 +51,25 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
             },
             copy: copy.for_mirrors(),
         };
-        let work = async {
+        let pairs = async {
             let mut pairs = Vec::new();
             for mirror in mirrors {
                 pairs.push(Pair::find(&databases, mirror, args.table.as_deref()).await?);
             }
+            Ok::<_, CommandError>(pairs)
+        };
+        let work = async {
             match command {
-                MirrorCommand::Check { print: Some(setup), .. } => print(*setup, &databases, &pairs).await,
+                MirrorCommand::Check { print: Some(setup), .. } => {
+                    print(*setup, &databases, &pairs.await?).await
+                }
                 MirrorCommand::Check { connector, .. } => {
-                    check(&databases, &pairs, connector.as_deref(), args.json).await
+                    check(&databases, &pairs.await?, connector.as_deref(), args.json).await
                 }
                 MirrorCommand::Verify { wait, limit, .. } => {
+                    // First, because its error names the privileges that reading the records needs.
                     let admin = copy.admin_for(Role::Reader, crate::inbox::error::failed).await?;
-                    compare(&databases, &admin, pairs, *wait, *limit, args.json).await
+                    compare(&databases, &admin, pairs.await?, *wait, *limit, args.json).await
                 }
             }
         };

@@ -124,9 +124,10 @@ impl<S: MirrorStore + Reader> AnyStore for S {
 
     async fn records(&self, subscription: &Subscription, prefix: &str) -> Result<Vec<Record>, CommandError> {
         let scope = scope(self, subscription).await?;
-        self.list(&scope, prefix)
-            .await
-            .map_err(CommandError::context("failed to read the table inbox_mirror"))
+        match self.list(&scope, prefix).await {
+            Err(error) if S::is_missing_table(&error) => Ok(Vec::new()),
+            listed => listed.map_err(CommandError::context("failed to read the table inbox_mirror")),
+        }
     }
 
     async fn dry_run(
@@ -175,7 +176,7 @@ impl Database {
         self.0.dry_run(mirror, decoder, samples, steps).await
     }
 
-    /// The mirror's records with this prefix.
+    /// The mirror's records with this prefix. There are none before the first migration, when a mirror may already be checked.
     pub(crate) async fn records(
         &self,
         subscription: &Subscription,

@@ -8,7 +8,7 @@ use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::Mirror;
-use super::state::{SOURCE, Source, parse};
+use super::state::{SOURCE, parse};
 use super::table::{Column, Table, quote};
 use super::target::reader::Located;
 use crate::Database;
@@ -60,7 +60,7 @@ impl<'a> Pair<'a> {
     ///
     /// # Errors
     ///
-    /// If no such original exists, or a definition cannot be read.
+    /// If no such original exists, or a definition or the mirror's records cannot be read.
     ///
     /// # Cancel safety
     ///
@@ -77,9 +77,11 @@ impl<'a> Pair<'a> {
             )
         };
         let copy = databases.copy.reader().locate(&mirror.table).await.map_err(failed("the copy"))?;
-        // A mirror is checked before its first start creates the tables.
-        let source = databases.copy.records(subscription, SOURCE).await.unwrap_or_default();
-        let recorded = source.iter().find_map(|it| parse::<Source>(it).ok()?).unwrap_or_default().original;
+        // Without the recorded name, another table could be taken for the original, so no error is ignored.
+        let records = databases.copy.records(subscription, SOURCE).await?;
+        let recorded = records.first().map_or(Ok(None), parse::<crate::original::Original>);
+        let recorded =
+            recorded.map_err(CommandError::context("failed to find the original"))?.unwrap_or_default();
         let kind = databases.original.kind;
         let names = match (table, &recorded.table) {
             (Some(table), _) => vec![table.to_owned()],
@@ -168,4 +170,39 @@ fn last_parts(database: DatabaseKind, name: &str) -> String {
 /// A comparison of the copy with itself would find no difference.
 fn is_same_table(a: &Located, b: &Located) -> bool {
     [&a.server, &a.database, &a.schema, &a.name] == [&b.server, &b.database, &b.schema, &b.name]
+}
+
+#[cfg(test)]
+#[cfg(feature = "sqlite")]
+mod tests {
+    use aftercommit::sql::{SqliteInbox, SqliteInboxOptions};
+
+    use super::*;
+    use crate::MirrorDatabase as _;
+
+    #[tokio::test]
+    async fn original_is_guessed_if_the_records_are_missing_but_not_if_they_are_unreadable() {
+        let folder = tempfile::tempdir().unwrap();
+        let store =
+            SqliteInbox::open(folder.path().join("a.db"), SqliteInboxOptions::default()).await.unwrap();
+        sqlx::raw_sql("CREATE TABLE t (id integer PRIMARY KEY)").execute(store.pool()).await.unwrap();
+        let original = Original {
+            database: store.for_mirrors(),
+            kind: DatabaseKind::Sqlite,
+            name: "a.db".to_owned(),
+            address: Default::default(),
+        };
+        let databases = Databases { original, copy: store.for_mirrors() };
+        let subscription = Subscription::new("c", "t").unwrap();
+        let mirror = Mirror::new("copy".to_owned());
+        let pair = Pair::find(&databases, (&subscription, &mirror), None).await.unwrap();
+        assert_eq!(pair.original.table.quoted, "\"t\"");
+
+        // Reading the value fails with SQLITE_TOOBIG.
+        let unreadable = "CREATE VIEW inbox_mirror (consumer_name, source, name, value) \
+            AS SELECT 'c', 't', 'source', zeroblob(1 << 40)";
+        sqlx::raw_sql(unreadable).execute(store.pool()).await.unwrap();
+        let error = Pair::find(&databases, (&subscription, &mirror), None).await.unwrap_err().to_string();
+        assert!(error.starts_with("failed to read the table inbox_mirror: "), "{error}");
+    }
 }

@@ -124,4 +124,7 @@ pub(crate) trait Target: InboxStore + Clone {
 
     /// Whether other rows caused the error: it is from a unique, exclusion or foreign key constraint.
     fn is_conflict(error: &sqlx::Error) -> bool;
+
+    /// Whether a query failed because its table, or the table's schema, does not exist.
+    fn is_missing_table(error: &sqlx::Error) -> bool;
 }

@@ -1,8 +1,10 @@
+use aftercommit::Subscription;
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::driver::Session as _;
 use futures_util::future::join_all;
 
 use super::*;
+use crate::MirrorDatabase;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 use crate::test_store::on_server;
 
@@ -21,7 +23,11 @@ async fn append<S: Records>(store: &S, scope: &Scope, names: &[&str], text: &str
     session.prove_and_commit(&ConsumerName::new("c").unwrap(), &[]).await.unwrap();
 }
 
-async fn check<S: Records>(store: &S) {
+async fn check<S: Records + MirrorDatabase>(store: &S) {
+    let subscription = Subscription::new("c", "s").unwrap();
+    let before_migration = store.for_mirrors().records(&subscription, "").await.unwrap();
+    assert!(before_migration.is_empty());
+
     store.apply_migrations().await.unwrap();
     let table = store.records_table().await.unwrap();
     let [scope, other] = ["s'", "S'"].map(|it| Scope {

@@ -50,6 +50,9 @@ const NO_SUCH_INDEX: u16 = 1176;
 /// The errors of unique and foreign keys.
 const CONFLICTS: [u16; 11] = [1022, 1062, 1169, 1216, 1217, 1451, 1452, 1586, 1761, 1762, 1859];
 
+/// The errors of a missing database and a missing table.
+const MISSING: [u16; 2] = [1049, 1146];
+
 #[async_trait]
 impl Target for MySqlInbox {
     async fn describe(db: &mut MySqlConnection, name: &str) -> Result<Table, sqlx::Error> {
@@ -137,6 +140,10 @@ impl Target for MySqlInbox {
 
     fn is_conflict(error: &sqlx::Error) -> bool {
         error_number(error).is_some_and(|number| CONFLICTS.contains(&number))
+    }
+
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        error_number(error).is_some_and(|number| MISSING.contains(&number))
     }
 }
 

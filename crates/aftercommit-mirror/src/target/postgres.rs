@@ -53,6 +53,9 @@ const DEPENDENCIES: &str = "SELECT EXISTS (SELECT FROM pg_constraint WHERE confr
 /// The violations of RESTRICT, a foreign key, a unique constraint and an exclusion constraint.
 const CONFLICTS: [&str; 4] = ["23001", "23503", "23505", "23P01"];
 
+/// A query returns it for a missing schema too.
+const UNDEFINED_TABLE: &str = "42P01";
+
 #[async_trait]
 impl Target for PgInbox {
     async fn describe(db: &mut PgConnection, name: &str) -> Result<Table, sqlx::Error> {
@@ -113,6 +116,10 @@ impl Target for PgInbox {
 
     fn is_conflict(error: &sqlx::Error) -> bool {
         error_code(error).is_some_and(|code| CONFLICTS.contains(&&*code))
+    }
+
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        error_code(error).as_deref() == Some(UNDEFINED_TABLE)
     }
 }
 

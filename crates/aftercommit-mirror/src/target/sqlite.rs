@@ -40,6 +40,9 @@ const DEPENDENCIES: &str = r#"SELECT EXISTS (SELECT 1 FROM sqlite_schema AS s, p
 /// The result codes CONSTRAINT_FOREIGNKEY, _PRIMARYKEY, _TRIGGER and _UNIQUE. A foreign key's RESTRICT is a trigger.
 const CONFLICTS: [&str; 4] = ["787", "1555", "1811", "2067"];
 
+/// SQLite has no narrower result code for a missing table. Locks and I/O errors have their own.
+const SQLITE_ERROR: &str = "1";
+
 #[async_trait]
 impl Target for SqliteInbox {
     async fn describe(db: &mut SqliteConnection, name: &str) -> Result<Table, sqlx::Error> {
@@ -106,6 +109,10 @@ impl Target for SqliteInbox {
 
     fn is_conflict(error: &sqlx::Error) -> bool {
         error_code(error).is_some_and(|code| CONFLICTS.contains(&&*code))
+    }
+
+    fn is_missing_table(error: &sqlx::Error) -> bool {
+        error_code(error).as_deref() == Some(SQLITE_ERROR)
     }
 }
 
