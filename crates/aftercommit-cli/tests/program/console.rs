@@ -4,7 +4,6 @@ mod access;
 mod appearance;
 #[cfg(feature = "postgres")]
 mod flow;
-#[macro_use]
 mod pages;
 mod repairs;
 #[cfg(feature = "postgres")]

@@ -25,6 +25,7 @@ mod dead_letters;
 mod demo;
 mod dlq;
 mod doctor;
+mod each_database;
 mod endpoints;
 mod errors;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]

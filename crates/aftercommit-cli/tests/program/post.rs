@@ -4,10 +4,10 @@ mod application;
 mod examples;
 mod packages;
 
-use test_servers::services::mysql::Flavor;
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use self::application::{Application, commit, fail_after_claim};
+use crate::each_database::on_databases;
 use crate::job::Job;
 use crate::run::Output;
 use crate::service::{get, until};
@@ -114,36 +114,7 @@ fn missing_record_pauses_until_an_operator_resumes(database: Option<String>) {
     assert_eq!((application.requests().len(), effects(&job).len()), (2, 1));
 }
 
-macro_rules! on_each_database {
-    ($($test:ident),+) => {$(
-        mod $test {
-            use super::*;
-
-            #[test]
-            fn on_sqlite() {
-                super::$test(None);
-            }
-
-            #[test]
-            fn on_postgres() {
-                let database = crate::database::Database::new();
-                super::$test(Some(database.url()));
-            }
-
-            #[test]
-            fn on_mysql() {
-                crate::mysql::Database::new(Flavor::MySql).run(|url| super::$test(Some(url.to_owned())));
-            }
-
-            #[test]
-            fn on_mariadb() {
-                crate::mysql::Database::new(Flavor::MariaDb).run(|url| super::$test(Some(url.to_owned())));
-            }
-        }
-    )+};
-}
-
-on_each_database!(responses_decide_and_commits_are_verified, missing_record_pauses_until_an_operator_resumes);
+on_databases!(responses_decide_and_commits_are_verified, missing_record_pauses_until_an_operator_resumes);
 
 #[test]
 fn without_verification_a_success_suffices() {

@@ -1,32 +1,11 @@
 //! What the pages show and change, over HTTP.
 
 use super::{Console, href, ledger, publish};
+use crate::each_database::on_databases;
 use crate::job::Job;
 use crate::run::Home;
 
-macro_rules! on_every_database {
-    ($($test:ident),+) => {
-        mod sqlite {
-            $(#[test]
-            fn $test() {
-                super::$test(None);
-            })+
-        }
-        #[cfg(feature = "postgres")]
-        mod postgres {
-            $(#[test]
-            fn $test() {
-                super::$test(Some(crate::database::Database::new().url()));
-            })+
-        }
-        #[cfg(feature = "mysql")]
-        mod mysql {
-            crate::mysql::on_both_servers!($($test: |url| super::super::$test(Some(url.to_owned())),)+);
-        }
-    };
-}
-
-on_every_database!(
+on_databases!(
     confirmation_excludes_dead_letters_that_arrive_later,
     outbox_changes_cover_exactly_the_counted_events,
     empty_unmatched_and_unreadable_pages_differ

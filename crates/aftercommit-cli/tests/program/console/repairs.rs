@@ -3,9 +3,10 @@
 use serde_json::json;
 
 use super::{Console, href};
+use crate::each_database::on_databases;
 use crate::job::Job;
 
-on_every_database!(replay_reports_and_skips_overtaken_dead_letters, unread_source_is_reported_and_moved);
+on_databases!(replay_reports_and_skips_overtaken_dead_letters, unread_source_is_reported_and_moved);
 
 const REPLAY: &str = "failure-action?action=replay";
 

@@ -1,8 +1,9 @@
 //! Searching by a field, selecting rows and cancelling scheduled events, over HTTP.
 
 use super::{Console, href, ledger, migrated, publish};
+use crate::each_database::on_databases;
 
-on_every_database!(
+on_databases!(
     only_selected_dead_letters_change_and_in_their_original_order,
     only_selected_events_change,
     cancellation_reports_an_event_that_a_relay_took_first

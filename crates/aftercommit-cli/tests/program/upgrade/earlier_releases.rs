@@ -1,7 +1,7 @@
 //! The data of the releases before 0.4.0.
 
-use super::on_databases;
-use super::sample::{Sample, Store};
+use super::sample::Sample;
+use crate::each_database::on_databases;
 
 on_databases!(first_release_keeps_its_records_events_and_dead_letter: on_postgres, on_sqlite);
 on_databases!(expired_leases_are_taken_over: on_postgres, on_sqlite);
@@ -35,19 +35,19 @@ fn assert_billing_applies(sample: &Sample, ids: &[&str]) {
     assert_eq!(applied(), [ids, &["bad-1"]].concat());
 }
 
-fn first_release_keeps_its_records_events_and_dead_letter(store: Store) {
+fn first_release_keeps_its_records_events_and_dead_letter(database: Option<String>) {
     // Only the producer used the SQLite file, so it has no record of a-1.
-    let is_producer = matches!(store, Store::Sqlite);
+    let is_producer = database.is_none();
     let ids: &[&str] = if is_producer { &["a-1", "a-3", "a-5"] } else { &["a-3", "a-4"] };
-    assert_billing_applies(&Sample::migrated("e5521bf", store), ids);
+    assert_billing_applies(&Sample::migrated("e5521bf", database), ids);
 }
 
-fn expired_leases_are_taken_over(store: Store) {
-    assert_billing_applies(&Sample::migrated("2bc6d09", store), &["a-2", "a-3"]);
+fn expired_leases_are_taken_over(database: Option<String>) {
+    assert_billing_applies(&Sample::migrated("2bc6d09", database), &["a-2", "a-3"]);
 }
 
-fn paused_consumer_keeps_its_blocked_key(store: Store) {
-    let sample = Sample::migrated("9365569e", store);
+fn paused_consumer_keeps_its_blocked_key(database: Option<String>) {
+    let sample = Sample::migrated("9365569e", database);
     sample.assert_prints("consumer list", "before the upgrade");
     sample.assert_prints("audit", "before the upgrade");
     sample.assert_prints("outbox list --scheduled", "later-1");
@@ -66,8 +66,8 @@ fn paused_consumer_keeps_its_blocked_key(store: Store) {
     ledger.stop();
 }
 
-fn deferred_change_applies_once_its_conflict_ends(store: Store) {
-    let sample = Sample::migrated("8a7c5ca8", store);
+fn deferred_change_applies_once_its_conflict_ends(database: Option<String>) {
+    let sample = Sample::migrated("8a7c5ca8", database);
     sample.assert_prints("audit --change 1", "gone-1");
     // The relay's heartbeat shows that one is expected to run.
     let findings = sample.findings();

@@ -1,7 +1,7 @@
 //! The data of 0.4.0.
 
-use super::on_databases;
-use super::sample::{Sample, Store};
+use super::sample::Sample;
+use crate::each_database::on_databases;
 
 const FULL: &str = "536bc09e/full";
 
@@ -12,8 +12,8 @@ on_databases!(losses_keep_their_certainty_and_deferred_changes_apply: on_postgre
 on_databases!(database_without_the_optional_tables_gets_them: on_postgres, on_mysql, on_sqlite);
 on_databases!(renamed_consumer_continues_with_its_records_and_failures: on_postgres);
 
-fn pending_work_runs_once_and_blocked_keys_keep_their_order(store: Store) {
-    let sample = Sample::migrated(FULL, store);
+fn pending_work_runs_once_and_blocked_keys_keep_their_order(database: Option<String>) {
+    let sample = Sample::migrated(FULL, database);
     assert_eq!(sample.stored("ledger", "dead"), ["b-1", "c-1", "v-1", "w-1", "x-1"]);
     assert_eq!(sample.stored("ledger", "waiting"), ["b-2", "c-2", "v-2"]);
     assert_eq!(sample.stored("projection", "early"), ["s-3"]);
@@ -38,8 +38,8 @@ fn pending_work_runs_once_and_blocked_keys_keep_their_order(store: Store) {
     sample.assert_prints("outbox list --scheduled", "a-9");
 }
 
-fn provisional_failures_run_again_when_traffic_returns(store: Store) {
-    let sample = Sample::migrated(FULL, store);
+fn provisional_failures_run_again_when_traffic_returns(database: Option<String>) {
+    let sample = Sample::migrated(FULL, database);
     assert_eq!(sample.stored("notes", "dead"), ["m-1", "n-1"]);
     // The placeholders of those two are not messages.
     assert!(sample.stored("notes", "retrying").is_empty());
@@ -61,8 +61,8 @@ fn provisional_failures_run_again_when_traffic_returns(store: Store) {
     reminders.stop();
 }
 
-fn pauses_hold_and_an_unverified_call_is_not_repeated(store: Store) {
-    let sample = Sample::migrated(FULL, store);
+fn pauses_hold_and_an_unverified_call_is_not_repeated(database: Option<String>) {
+    let sample = Sample::migrated(FULL, database);
     sample.assert_prints("consumer list --consumer reports", "before the upgrade");
     sample.assert_prints("audit", "before the upgrade");
     let mut reports = sample.consume("reports.toml");
@@ -94,8 +94,8 @@ fn assert_call_is_not_repeated(sample: &Sample) {
     sample.assert_no_request();
 }
 
-fn losses_keep_their_certainty_and_deferred_changes_apply(store: Store) {
-    let sample = Sample::migrated(FULL, store);
+fn losses_keep_their_certainty_and_deferred_changes_apply(database: Option<String>) {
+    let sample = Sample::migrated(FULL, database);
     let findings = sample.findings();
     for (consumer, kind, severity, detail) in [
         ("certain", "messages_deleted_unread", "critical", "offsets 10 to 19 in partition 0 of clicks"),
@@ -121,8 +121,8 @@ fn losses_keep_their_certainty_and_deferred_changes_apply(store: Store) {
     mirror.stop();
 }
 
-fn database_without_the_optional_tables_gets_them(store: Store) {
-    let sample = Sample::migrated("536bc09e/partial", store);
+fn database_without_the_optional_tables_gets_them(database: Option<String>) {
+    let sample = Sample::migrated("536bc09e/partial", database);
     // A pause needs several of the tables.
     sample.run("consumer pause --config ledger.toml --reason test");
     sample.run("consumer resume --config ledger.toml");
@@ -138,8 +138,8 @@ fn database_without_the_optional_tables_gets_them(store: Store) {
     assert!(log.contains("applied 3, duplicates 1, retried 0, dead-lettered 0"), "{log}");
 }
 
-fn renamed_consumer_continues_with_its_records_and_failures(store: Store) {
-    let sample = Sample::migrated("536bc09e/renamed", store);
+fn renamed_consumer_continues_with_its_records_and_failures(database: Option<String>) {
+    let sample = Sample::migrated("536bc09e/renamed", database);
     sample.query("INSERT INTO accounts VALUES ('c', 0); INSERT INTO notes VALUES ('n', 0)");
     let mut ledger = sample.consume("ledger.toml");
     let mut notes = sample.consume("notes.toml");

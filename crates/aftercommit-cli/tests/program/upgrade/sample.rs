@@ -8,7 +8,6 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
-use test_servers::services::mysql::Flavor;
 
 use crate::run::{Home, Output};
 use crate::service::{Service, query};
@@ -18,41 +17,12 @@ const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../aftercommit-sql/t
 /// A dead letter that is older than the retention is not replayed, and the samples keep ageing.
 const RETENTION: &str = "36500d";
 
-/// An empty database.
-pub(super) enum Store {
-    Postgres(crate::database::Database),
-    MySql(crate::mysql::Database),
-    Sqlite,
-}
-
-impl Store {
-    pub(super) fn on_postgres() -> Self {
-        Self::Postgres(crate::database::Database::new())
-    }
-
-    pub(super) fn on_mysql() -> Self {
-        Self::MySql(crate::mysql::Database::new(Flavor::MySql))
-    }
-
-    pub(super) fn on_sqlite() -> Self {
-        Self::Sqlite
-    }
-
-    /// How the files of a sample name it.
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Postgres(_) => "postgres",
-            Self::MySql(_) => "mysql",
-            Self::Sqlite => "sqlite",
-        }
-    }
-
-    fn url(&self, home: &Home) -> String {
-        match self {
-            Self::Postgres(database) => database.url(),
-            Self::MySql(database) => database.url(),
-            Self::Sqlite => home.url("sqlite", "store.db"),
-        }
+/// How the files of a sample name the database.
+fn name_of(database: Option<&str>) -> &'static str {
+    match database {
+        Some(url) if url.starts_with("postgres") => "postgres",
+        Some(_) => "mysql",
+        None => "sqlite",
     }
 }
 
@@ -77,33 +47,33 @@ pub(super) struct Sample {
     broker: String,
     /// Where the consumers post to. It never responds.
     endpoint: TcpListener,
-    _store: Store,
 }
 
 impl Sample {
-    pub(super) fn migrated(folder: &str, store: Store) -> Self {
+    pub(super) fn migrated(folder: &str, database: Option<String>) -> Self {
+        let kind = name_of(database.as_deref());
         let home = Home::new();
         for entry in fs::read_dir(Path::new(SAMPLES).join(folder)).unwrap() {
             let entry = entry.unwrap();
             let name = entry.file_name().into_string().unwrap();
-            let own_queue = format!("{}-queue.db", store.name());
+            let own_queue = format!("{kind}-queue.db");
             let copy = if name == own_queue { "queue.db" } else { &name };
             fs::copy(entry.path(), home.path(copy)).unwrap();
             if name.ends_with(".toml") {
                 extend_retention(&home.path(copy));
             }
         }
-        let database = store.url(&home);
-        let dump = || home.read(&format!("{}.sql", store.name()));
-        match store {
-            Store::Postgres(_) => restore_postgres(&database, dump()),
-            Store::MySql(_) => drop(query(&database, &dump())),
-            Store::Sqlite => {}
+        let database = database.unwrap_or_else(|| home.url("sqlite", "store.db"));
+        let dump = || home.read(&format!("{kind}.sql"));
+        match kind {
+            "postgres" => restore_postgres(&database, dump()),
+            "mysql" => drop(query(&database, &dump())),
+            _ => {}
         }
-        let has_queues = matches!(store, Store::Postgres(_)) && dump().contains("aftercommit_queue_messages");
+        let has_queues = kind == "postgres" && dump().contains("aftercommit_queue_messages");
         let broker = if has_queues { database.clone() } else { "sqlqueue:queue.db".to_owned() };
         let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
-        let sample = Self { home, database, broker, endpoint, _store: store };
+        let sample = Self { home, database, broker, endpoint };
         if has_queues {
             sample.run(&format!("migrate --broker {}", sample.broker));
         } else {
