@@ -8,6 +8,7 @@ use std::error::Error;
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::inbox::InboxStore as _;
 use aftercommit::outbox::OutboxStore as _;
+use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, describe};
 
@@ -61,10 +62,15 @@ fn script(kind: &str, store: &StoreArgs) -> Result<String, CommandError> {
 
 async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CommandError> {
     let backend = database.backend();
-    let location = backend.location().await.map_err(|error| failed(error, "the database", RETRY_ADVICE))?;
+    let schema = backend.schema_name().await.map_err(|error| failed(error, "the database", RETRY_ADVICE))?;
+    let location = match backend.facts().kind {
+        DatabaseKind::Postgres => format!("the schema {schema}"),
+        DatabaseKind::MySql => format!("the database {schema}"),
+        _ => backend.address(),
+    };
     let failed = |error| failed(error, &location, advice);
     let version = async || {
-        let version = backend.version(&format!("{prefix}inbox_schema_versions")).await;
+        let version = read_version(database, &schema, &format!("{prefix}inbox_schema_versions")).await;
         version.map_err(CommandError::context_or("failed to read the schema version", advice))
     };
     let migrated = async {
@@ -83,6 +89,22 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
     report_check(checked.await, &location)?;
     report(&location, prefix, before, after);
     Ok(())
+}
+
+/// The newest version in this table of migrations; 0 if it is empty, `None` if it is missing.
+async fn read_version(database: &Database, schema: &str, table: &str) -> Result<Option<i32>, sqlx::Error> {
+    let facts = database.backend().facts();
+    let quoted = [schema, table].map(|name| facts.kind.quote(name)).join(".");
+    let newest = AssertSqlSafe(format!("SELECT coalesce(max(version), 0) FROM {quoted}"));
+    with_store!(database, |store| {
+        // Behind a pooler, a statement's round trips stay on one server connection only in a transaction.
+        let mut tx = store.pool().begin().await?;
+        let exists: bool =
+            sqlx::query_scalar(facts.has_table).bind(schema).bind(table).fetch_one(&mut *tx).await?;
+        let version: Option<i32> =
+            if exists { sqlx::query_scalar(newest).fetch_one(&mut *tx).await? } else { None };
+        tx.rollback().await.map(|()| version)
+    })
 }
 
 /// Applied versions are recorded, so a migration does not recreate what was dropped later. The check finds that.

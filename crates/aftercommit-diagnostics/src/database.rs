@@ -48,6 +48,13 @@ impl DatabaseKind {
         }
     }
 
+    /// Returns an identifier as its SQL writes it.
+    #[must_use]
+    pub fn quote(self, name: &str) -> String {
+        let mark = if self == Self::MySql { "`" } else { "\"" };
+        format!("{mark}{}{mark}", name.replace(mark, &mark.repeat(2)))
+    }
+
     /// The function that validates its URLs, if it is in this build.
     fn validator(self) -> Result<Validator, UrlError> {
         match self {

@@ -9,7 +9,7 @@ use aftercommit_diagnostics::command::CommandError;
 
 use super::Mirror;
 use super::state::{SOURCE, parse};
-use super::table::{Column, Table, quote};
+use super::table::{Column, Table};
 use super::target::reader::Located;
 use crate::Database;
 
@@ -163,7 +163,7 @@ impl fmt::Debug for Pair<'_> {
 
 /// The last two parts of a name such as `shop.public.products`, as SQL writes them.
 fn last_parts(database: DatabaseKind, name: &str) -> String {
-    let parts = Vec::from_iter(name.split('.').map(|part| quote(database, part)));
+    let parts = Vec::from_iter(name.split('.').map(|part| database.quote(part)));
     parts[parts.len().saturating_sub(2)..].join(".")
 }
 

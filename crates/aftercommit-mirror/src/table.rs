@@ -92,19 +92,13 @@ pub(crate) enum Affinity {
     None,
 }
 
-/// An identifier as SQL writes it.
-pub(crate) fn quote(database: DatabaseKind, name: &str) -> String {
-    let mark = if database == DatabaseKind::MySql { "`" } else { "\"" };
-    format!("{mark}{}{mark}", name.replace(mark, &mark.repeat(2)))
-}
-
 impl Column {
     /// A nullable column outside the key. On SQLite, the type must be in lower case.
     pub(crate) fn new(database: DatabaseKind, name: &str, data_type: &str) -> Self {
         let modifiers = data_type.split(['(', ')']).nth(1).unwrap_or_default().split(',');
         let mut column = Self {
             name: name.to_owned(),
-            quoted: quote(database, name),
+            quoted: database.quote(name),
             data_type: data_type.to_owned(),
             kind: Kind::Other,
             is_array: database == DatabaseKind::Postgres && data_type.ends_with("[]"),

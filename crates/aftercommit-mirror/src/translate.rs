@@ -14,7 +14,7 @@ use super::encode::encode;
 use super::error::MirrorError;
 use super::event::{Event, Field, Operation, ROUTING_FIELD};
 use super::state::{KEY_CHANGE, digest};
-use super::table::{Column, Table, quote};
+use super::table::{Column, Table};
 
 /// What an event does to the table.
 pub(super) enum Action {
@@ -144,7 +144,7 @@ impl<'a> Translator<'a> {
     ) -> Result<(), MirrorError> {
         let Some((first, _)) = unknown.first() else { return Ok(()) };
         let Table { quoted: table, database, columns, .. } = self.table;
-        let quoted = |name: &str| quote(*database, name);
+        let quoted = |name: &str| database.quote(name);
         let add = |(name, field): &(&str, &Field)| {
             format!("ALTER TABLE {table} ADD COLUMN {} {};", quoted(name), column_type(field, *database))
         };

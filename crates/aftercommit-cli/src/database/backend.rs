@@ -9,6 +9,8 @@ pub(crate) struct Facts {
     pub(crate) kind: DatabaseKind,
     /// The query for `init` that lists the columns of the table whose name is its parameter.
     pub(crate) columns: &'static str,
+    /// The query whether a table exists. Its parameters are the names of the schema and the table.
+    pub(crate) has_table: &'static str,
     /// The statement after which a connection refuses writes.
     pub(crate) read_only: &'static str,
     /// The text of the column `k`, as UTF-8 bytes.
@@ -29,11 +31,8 @@ pub(crate) trait Backend: Sync {
         None
     }
 
-    /// Where the inbox tables are, such as `the schema shop`.
-    async fn location(&self) -> Result<String, StoreError>;
-
-    /// The newest version in this table of migrations; 0 if it is empty, `None` if it is missing. The store has validated the name.
-    async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error>;
+    /// The schema that has the inbox tables, or in which a migration will create them.
+    async fn schema_name(&self) -> Result<String, StoreError>;
 
     /// What to tell the user if statements would run in another time zone than the server's.
     async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {

@@ -4,7 +4,7 @@ use std::error::Error;
 
 use aftercommit::core::StoreError;
 use aftercommit::sql::MySqlInbox;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe};
+use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::{CommandError, error_number};
 use aftercommit_statements::mysql::{reconnect_for, time_zone_warning};
@@ -28,6 +28,7 @@ const FACTS: Facts = Facts {
         FROM information_schema.columns AS c \
         WHERE CAST(? AS binary) IN (IF(table_schema = database(), table_name, NULL), concat(table_schema, '.', table_name)) \
         AND coalesce(generation_expression, '') = '' ORDER BY ordinal_position",
+    has_table: "SELECT count(*) > 0 FROM information_schema.tables WHERE table_schema = ? AND table_name = ?",
     // By default, MariaDB sorts by only the first 1,024 bytes of a key.
     read_only: "SET SESSION max_sort_length = 8192; START TRANSACTION READ ONLY",
     key_bytes: "IF(charset(k) = 'binary', CAST(k AS binary), CAST(CONVERT(k USING utf8mb4) AS binary))",
@@ -82,19 +83,8 @@ impl Backend for MySqlInbox {
         Some((options.get_host().to_owned(), options.get_port()))
     }
 
-    async fn location(&self) -> Result<String, StoreError> {
-        Ok(format!("the database {}", self.schema().await?))
-    }
-
-    async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error> {
-        let schema = self.schema().await.map_err(std::io::Error::other)?;
-        let exists =
-            "SELECT count(*) > 0 FROM information_schema.tables WHERE table_schema = ? AND table_name = ?";
-        if !sqlx::query_scalar(exists).bind(&schema).bind(table).fetch_one(self.pool()).await? {
-            return Ok(None);
-        }
-        let sql = format!("SELECT coalesce(max(version), 0) FROM `{}`.`{table}`", schema.replace('`', "``"));
-        sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(self.pool()).await
+    async fn schema_name(&self) -> Result<String, StoreError> {
+        self.schema().await
     }
 
     async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {

@@ -2,7 +2,7 @@
 
 use aftercommit::core::StoreError;
 use aftercommit::sql::PgInbox;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe};
+use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
@@ -20,6 +20,7 @@ const FACTS: Facts = Facts {
         FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
         WHERE attrelid = coalesce(to_regclass(quote_ident($1)), to_regclass($1)) AND attnum > 0 AND attgenerated = '' \
         ORDER BY attnum",
+    has_table: "SELECT to_regclass(format('%I.%I', $1, $2)) IS NOT NULL",
     read_only: "BEGIN READ ONLY",
     key_bytes: "convert_to(k::text, 'UTF8')",
     failover: Some([
@@ -58,21 +59,8 @@ impl Backend for PgInbox {
         Some((options.get_host().to_owned(), options.get_port()))
     }
 
-    async fn location(&self) -> Result<String, StoreError> {
-        Ok(format!("the schema {}", self.schema().await?))
-    }
-
-    async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error> {
-        let schema = self.schema().await.map_err(std::io::Error::other)?;
-        let table = format!("\"{}\".\"{table}\"", schema.replace('"', "\"\""));
-        // Behind a pooler, a statement's round trips stay on one server connection only in a transaction.
-        let mut tx = self.pool().begin().await?;
-        if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL").bind(&table).fetch_one(&mut *tx).await? {
-            return Ok(None);
-        }
-        sqlx::query_scalar(AssertSqlSafe(format!("SELECT coalesce(max(version), 0) FROM {table}")))
-            .fetch_one(&mut *tx)
-            .await
+    async fn schema_name(&self) -> Result<String, StoreError> {
+        self.schema().await
     }
 
     async fn lock_holders(&self) -> String {

@@ -3,7 +3,6 @@
 use aftercommit::core::StoreError;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::driver::sqlite_file;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::CommandError;
 use async_trait::async_trait;
@@ -17,6 +16,7 @@ const FACTS: Facts = Facts {
     // An integer primary key gets the row id.
     columns: "SELECT printf('\"%w\"', $1), name, printf('\"%w\"', name), lower(type), NOT \"notnull\" AND NOT pk, \
         dflt_value IS NOT NULL OR pk AND upper(type) = 'INTEGER', pk > 0, false FROM pragma_table_info($1)",
+    has_table: "SELECT count(*) > 0 FROM sqlite_master WHERE name = $2",
     // A connection that is opened read-only creates the files of the write-ahead log and cannot remove them.
     read_only: "PRAGMA query_only = 1",
     key_bytes: "CAST(CAST(k AS TEXT) AS BLOB)",
@@ -48,18 +48,8 @@ impl Backend for SqliteInbox {
         self.pool().connect_options().get_filename().display().to_string()
     }
 
-    async fn location(&self) -> Result<String, StoreError> {
-        Ok(self.address())
-    }
-
-    async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error> {
-        let exists = "SELECT count(*) > 0 FROM sqlite_master WHERE name = ?";
-        if !sqlx::query_scalar(exists).bind(table).fetch_one(self.pool()).await? {
-            return Ok(None);
-        }
-        sqlx::query_scalar(AssertSqlSafe(format!("SELECT coalesce(max(version), 0) FROM \"{table}\"")))
-            .fetch_one(self.pool())
-            .await
+    async fn schema_name(&self) -> Result<String, StoreError> {
+        Ok("main".to_owned())
     }
 
     async fn lock_holders(&self) -> String {

@@ -8,7 +8,6 @@ use super::connector::SETTINGS;
 use super::{failed, postgres};
 use crate::DEFAULT_PLACEHOLDER;
 use crate::pair::{Databases, Pair};
-use crate::table::quote;
 use crate::target::reader::Located;
 
 pub(super) const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
@@ -19,7 +18,7 @@ const SIGNAL_TABLE: &str = "debezium_signal";
 pub(crate) fn signal_table(pair: &Pair<'_>) -> String {
     match pair.original.table.database {
         Postgres => format!("public.{SIGNAL_TABLE}"),
-        database => format!("{}.{SIGNAL_TABLE}", quote(database, &pair.original.schema)),
+        database => format!("{}.{SIGNAL_TABLE}", database.quote(&pair.original.schema)),
     }
 }
 

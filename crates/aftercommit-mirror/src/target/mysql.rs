@@ -12,7 +12,7 @@ use aftercommit_diagnostics::command::error_number;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
-use crate::table::{Column, Kind, Table, quote};
+use crate::table::{Column, Kind, Table};
 
 const TABLE: &str = "SELECT table_schema, table_name, \
     engine = 'InnoDB' OR engine IN (SELECT e.engine FROM information_schema.engines AS e WHERE savepoints = 'YES'), \
@@ -174,9 +174,9 @@ async fn definition(
     lock: &str,
 ) -> Result<Table, sqlx::Error> {
     let path: (String, String) = (found.try_get_unchecked(0)?, found.try_get_unchecked(1)?);
-    let mut quoted = quote(MySql, &path.1);
+    let mut quoted = MySql.quote(&path.1);
     if name != path.1 {
-        quoted = format!("{}.{quoted}", quote(MySql, &path.0));
+        quoted = format!("{}.{quoted}", MySql.quote(&path.0));
     }
     // Without a primary key, the catalogue reports a unique key as one.
     let probe = format!("SELECT 1 FROM {quoted} FORCE INDEX (PRIMARY) LIMIT 0 {lock}");

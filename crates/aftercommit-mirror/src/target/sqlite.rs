@@ -12,7 +12,7 @@ use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
 use crate::encode::{BYTES, TEXT, hex, sqlite_text};
-use crate::table::{Column, Kind, Table, quote};
+use crate::table::{Column, Kind, Table};
 
 type Statement = Query<'static, sqlx::Sqlite, SqliteArguments>;
 
@@ -52,7 +52,7 @@ impl Target for SqliteInbox {
         })?;
         let rows = sqlx::query(COLUMNS).bind(&name).fetch_all(db).await?;
         let table =
-            Table::new(Sqlite, quote(Sqlite, &name), rows.iter().map(column).collect::<Result<_, _>>()?);
+            Table::new(Sqlite, Sqlite.quote(&name), rows.iter().map(column).collect::<Result<_, _>>()?);
         Ok(Table { path: (String::new(), name), resolves_conflicts, ..table })
     }
 
@@ -177,7 +177,7 @@ fn same_key(rows: &Rows<'_>) -> String {
 }
 
 fn collate(column: &Column) -> String {
-    column.collation.as_ref().map(|name| format!(" COLLATE {}", quote(Sqlite, name))).unwrap_or_default()
+    column.collation.as_ref().map(|name| format!(" COLLATE {}", Sqlite.quote(name))).unwrap_or_default()
 }
 
 /// Binds the rows as `aftercommit_rows`. The text depends on their number, so it is not cached.
