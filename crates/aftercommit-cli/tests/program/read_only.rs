@@ -1,5 +1,6 @@
 //! Commands that read leave every file unchanged, whether or not it is aftercommit's.
 
+use crate::run::Home;
 use crate::service::{example_home, files};
 
 #[test]
@@ -27,5 +28,16 @@ fn no_file_is_changed_or_created() {
             assert!(output.expect(3).all().contains("is not a queue file"));
             assert!(files(&home) == before, "{command:?} changed {file}");
         }
+    }
+}
+
+#[test]
+fn failed_startup_check_leaves_no_write_ahead_log() {
+    let home = Home::new();
+    home.migrate("sqlite:migrated.db");
+    let before = files(&home);
+    for command in ["status", "inbox list", "outbox list", "dlq list"] {
+        home.run_line(command, &["--database", "sqlite:migrated.db", "--table-prefix", "other_"]).expect(3);
+        assert!(files(&home) == before, "{command} left a file");
     }
 }
