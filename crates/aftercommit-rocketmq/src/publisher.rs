@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use md5::{Digest as _, Md5};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::client::proto::{code, message_type};
@@ -39,16 +39,14 @@ impl RocketMqPublisher {
         Self { client, routes: Mutex::default(), turns: Turns::default(), next_broker: AtomicUsize::new(0) }
     }
 
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<Route>)>> {
-        self.routes.lock()
-    }
-
     async fn route(&self, topic: &str) -> Result<Arc<Route>, ClientError> {
-        if let Some((_, route)) = self.routes().get(topic).filter(|(at, _)| at.elapsed() < ROUTE_LIFETIME) {
+        if let Some((_, route)) =
+            self.routes.lock().get(topic).filter(|(at, _)| at.elapsed() < ROUTE_LIFETIME)
+        {
             return Ok(Arc::clone(route));
         }
         let route = Arc::new(self.client.route(topic).await?);
-        let mut routes = self.routes();
+        let mut routes = self.routes.lock();
         routes.retain(|_, (at, _)| at.elapsed() < ROUTE_LIFETIME);
         routes.insert(topic.to_owned(), (Instant::now(), Arc::clone(&route)));
         Ok(route)
@@ -129,7 +127,7 @@ impl Publisher for RocketMqPublisher {
             Err(PublishError::Unknown { destination: destination.clone(), reason, source: None })
         });
         if result.as_ref().is_err_and(PublishError::is_retryable) {
-            self.routes().remove(&topic);
+            self.routes.lock().remove(&topic);
         }
         result
     }

@@ -2,7 +2,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::direction::Direction;
@@ -128,12 +128,12 @@ pub(super) struct Triggers {
 impl Triggers {
     pub(super) fn add(&self, trigger: Arc<Armed>) {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed);
-        self.lock().push((number, trigger));
+        self.armed.lock().push((number, trigger));
     }
 
     /// Returns the triggers that fire within `newest`, in order, up to the first cut.
     pub(super) fn scan(&self, direction: Direction, tracks: &mut Tracks, newest: &[u8]) -> Vec<Hit> {
-        let mut armed = self.lock();
+        let mut armed = self.armed.lock();
         armed.retain(|(_, trigger)| !trigger.is_spent());
         tracks.0.retain(|number, _| armed.iter().any(|(n, _)| n == number));
         let mut hits = Vec::new();
@@ -145,10 +145,6 @@ impl Triggers {
         }
         hits.sort_by_key(|hit| hit.at);
         take_to_first_cut(hits)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(u64, Arc<Armed>)>> {
-        self.armed.lock()
     }
 }
 

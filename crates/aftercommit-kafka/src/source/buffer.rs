@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{Message, Redelivery, SettleError, Settled};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -98,7 +98,7 @@ impl DeliveryBuffer {
 
     /// Whether the partition is assigned and within the run-ahead limit.
     pub(crate) fn may_read(&self, partition: Partition) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(tracked) = state.partitions.get(&partition) else { return false };
         let may_read = !tracked.assignment.is_revoked() && tracked.offsets.ahead() < self.run_ahead;
         state.starved |= !may_read;
@@ -114,7 +114,7 @@ impl DeliveryBuffer {
     }
 
     fn begin(&self, partition: Partition, tracked: PartitionState) {
-        let before = self.lock().partitions.insert(partition, tracked);
+        let before = self.state.lock().partitions.insert(partition, tracked);
         if let Some(before) = before {
             self.end(std::slice::from_ref(&before.assignment));
         }
@@ -122,7 +122,7 @@ impl DeliveryBuffer {
 
     /// The assignments whose committed offset has not been loaded yet.
     pub(crate) fn unloaded(&self) -> Vec<Arc<Assignment>> {
-        let state = self.lock();
+        let state = self.state.lock();
         let unloaded = state.partitions.values().filter(|tracked| !tracked.is_loaded());
         unloaded.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
@@ -139,7 +139,7 @@ impl DeliveryBuffer {
 
     /// Updates an assignment if it is still current, and releases the records that no longer have to wait.
     fn change(&self, assignment: &Arc<Assignment>, change: impl FnOnce(&mut PartitionState)) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let State { partitions, ready, .. } = &mut *state;
         let known = partitions.get_mut(&assignment.partition());
         let Some(tracked) = known.filter(|known| Arc::ptr_eq(&known.assignment, assignment)) else { return };
@@ -156,7 +156,7 @@ impl DeliveryBuffer {
     /// Adds a fetched record, or drops it if the partition was revoked.
     pub(crate) fn put(&self, partition: Partition, offset: i64, message: impl Into<Arc<Message>>) {
         let message = message.into();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let State { partitions, ready, .. } = &mut *state;
         let known = partitions.get_mut(&partition);
         let Some(tracked) = known.filter(|known| !known.assignment.is_revoked()) else { return };
@@ -185,13 +185,13 @@ impl DeliveryBuffer {
 
     /// Frees the settled messages that no new one has replaced. For the polling thread.
     pub(crate) fn free_settled(&self) {
-        let settled = std::mem::take(&mut self.lock().to_free);
+        let settled = std::mem::take(&mut self.state.lock().to_free);
         drop(settled);
     }
 
     /// Records that everything below this offset was buffered or will never be delivered.
     pub(crate) fn pass(&self, partition: Partition, position: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(tracked) = state.active(partition) else { return };
         tracked.pass(position);
         let has_uncommitted = tracked.uncommitted().is_some() || tracked.is_start_due;
@@ -203,7 +203,7 @@ impl DeliveryBuffer {
 
     /// Nothing of the partition below this offset will be delivered: commits it, even if no record follows.
     pub(crate) fn skip_to(&self, partition: Partition, offset: i64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let Some(tracked) = state.active(partition) else { return };
         tracked.skip_to(offset);
         drop(state);
@@ -211,29 +211,29 @@ impl DeliveryBuffer {
     }
 
     pub(crate) fn has_uncommitted_start(&self) -> bool {
-        self.lock().partitions.values().any(|tracked| tracked.is_start_due)
+        self.state.lock().partitions.values().any(|tracked| tracked.is_start_due)
     }
 
     /// Whether the group's committed offset was fetched for this partition.
     pub(crate) fn is_loaded(&self, partition: Partition) -> bool {
-        self.lock().partitions.get(&partition).is_some_and(PartitionState::is_loaded)
+        self.state.lock().partitions.get(&partition).is_some_and(PartitionState::is_loaded)
     }
 
     /// The offset at which this assignment began, unless it began at the log start.
     pub(crate) fn start_offset(&self, partition: Partition) -> Option<i64> {
-        self.lock().partitions.get(&partition)?.start_offset
+        self.state.lock().partitions.get(&partition)?.start_offset
     }
 
     /// Whether the group has a committed or current position in this partition.
     pub(crate) fn has_position(&self, partition: Partition) -> bool {
-        self.lock().partitions.get(&partition).is_some_and(PartitionState::has_position)
+        self.state.lock().partitions.get(&partition).is_some_and(PartitionState::has_position)
     }
 
     /// Waits for up to `max` items. `deliver` runs under the lock, so a revocation finds each item either buffered or in
     /// flight. Cancel safe.
     pub(crate) async fn take_with<T>(&self, max: usize, deliver: impl Fn(Item) -> T) -> Result<Vec<T>, End> {
         loop {
-            let due = match self.lock().take(max, Instant::now()) {
+            let due = match self.state.lock().take(max, Instant::now()) {
                 Ok(items) => return Ok(items.into_iter().map(&deliver).collect()),
                 Err(Empty::Until(due)) => due,
                 Err(Empty::For(end)) => return Err(end),
@@ -247,7 +247,7 @@ impl DeliveryBuffer {
 
     /// Settles a delivery. Returns whether the next commit covers it.
     pub(crate) fn settle(&self, item: &Item) -> Result<bool, SettleError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let tracked = state.of_item(item).ok_or_else(|| SettleError::lost(LOST))?;
         let covered = match tracked.settle(item) {
             Settling::Covered => true,
@@ -269,7 +269,7 @@ impl DeliveryBuffer {
 
     /// Holds a delivery in the client for redelivery.
     pub(crate) fn release(&self, item: Item, when: Redelivery) -> Result<Settled, SettleError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // The next owner of a revoked partition fetches the record from the broker.
         if state.of_item(&item).is_none() || item.assignment().is_revoked() {
             return Err(SettleError::lost(LOST));
@@ -295,24 +295,24 @@ impl DeliveryBuffer {
     }
 
     pub(crate) fn partitions(&self) -> Vec<Partition> {
-        self.lock().partitions.keys().copied().collect()
+        self.state.lock().partitions.keys().copied().collect()
     }
 
     /// The settled positions that are not committed yet.
     pub(crate) fn uncommitted(&self) -> Vec<(Arc<Assignment>, i64)> {
-        let state = self.lock();
+        let state = self.state.lock();
         let uncommitted = state.partitions.values();
         uncommitted.filter_map(|known| Some((Arc::clone(&known.assignment), known.uncommitted()?))).collect()
     }
 
     /// How many deliveries were settled since the last call.
     pub(crate) fn take_settlements(&self) -> usize {
-        std::mem::take(&mut self.lock().settlements)
+        std::mem::take(&mut self.state.lock().settlements)
     }
 
     /// Whether more settlements are expected, and neither a delivery nor a rebalance waits for the commit thread.
     pub(crate) fn can_postpone_commit(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_urgent = |tracked: &PartitionState| {
             !tracked.is_loaded() || tracked.needs_reservation() || tracked.assignment.is_revoked()
         };
@@ -325,7 +325,7 @@ impl DeliveryBuffer {
         &self,
         choose: impl FnOnce(Vec<Arc<Assignment>>) -> Vec<Arc<Assignment>>,
     ) -> Vec<PendingCommit> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let due = state.partitions.values().filter(|tracked| tracked.is_due());
         let chosen = choose(due.map(|tracked| Arc::clone(&tracked.assignment)).collect());
         let partitions = &mut state.partitions;
@@ -334,7 +334,7 @@ impl DeliveryBuffer {
 
     /// Ends deliveries from this client once the buffer is empty. The first reason is kept.
     pub(crate) fn fail(&self, reason: End) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // Without brokers no commit is confirmed, and a consumer that is shutting down waits for its acks without
         // calling `recv`, so they are failed here. A closing source verifies its offsets with another client instead.
         if matches!(reason, End::BrokersLost(_)) && !state.closed {
@@ -346,12 +346,8 @@ impl DeliveryBuffer {
     }
 
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.filled.notify_one();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -24,18 +24,14 @@ struct State {
 
 impl std::fmt::Debug for Tasks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Tasks").field("running", &self.lock().running).finish_non_exhaustive()
+        f.debug_struct("Tasks").field("running", &self.0.lock().running).finish_non_exhaustive()
     }
 }
 
 impl Tasks {
     pub(super) fn track(&self, task: Task) -> TrackedTask {
-        self.lock().running += 1;
+        self.0.lock().running += 1;
         TrackedTask { task: Some(task), tasks: self.clone() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
     }
 }
 
@@ -59,7 +55,7 @@ impl Future for TrackedTask {
 
 impl Drop for TrackedTask {
     fn drop(&mut self) {
-        let mut state = self.tasks.lock();
+        let mut state = self.tasks.0.lock();
         state.running -= 1;
         state.dropped.extend(self.task.take());
         let finished = if state.running == 0 { std::mem::take(&mut state.dropped) } else { Vec::new() };
@@ -107,7 +103,7 @@ mod tests {
         let tasks = Tasks::default();
         let timeout = Duration::from_millis(500);
         assert!(!is_dropped_while_another_runs(timeout, |task| Box::pin(tasks.track(task))));
-        let state = tasks.lock();
+        let state = tasks.0.lock();
         assert_eq!((state.running, state.dropped.len()), (0, 0));
     }
 }

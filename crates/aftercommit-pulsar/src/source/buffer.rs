@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aftercommit_core::driver::budget::Budget;
 use aftercommit_core::{Redelivered, Redelivery, Settled};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -69,13 +69,13 @@ impl DeliveryBuffer {
 
     /// Sets how many partitions share the prefetch.
     pub(super) fn set_partitions(&self, count: u32) {
-        self.lock().partitions = count as usize;
+        self.state.lock().partitions = count as usize;
         self.filled.notify_one();
     }
 
     /// Starts a generation.
     pub(super) fn begin(&self, partition: &str) -> Arc<Generation> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let number = state.next_number;
         state.next_number += 1;
         let generation = Arc::new(Generation::new(number, partition));
@@ -87,7 +87,7 @@ impl DeliveryBuffer {
     pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let message = self.budget.buffer(message);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.arrivals += 1;
         let (sequence, bytes) = (state.arrivals, message.size());
         let Some(tracked) = state.generations.get_mut(&generation.number()) else { return };
@@ -107,7 +107,7 @@ impl DeliveryBuffer {
     /// Waits for items to deliver. Cancel safe: nothing is removed before it returns.
     pub(crate) async fn take_items(&self, max: usize) -> Vec<Item> {
         loop {
-            let due = match self.lock().take(max, self.prefetch, self.budget.half(), Instant::now()) {
+            let due = match self.state.lock().take(max, self.prefetch, self.budget.half(), Instant::now()) {
                 Ok(items) => return items,
                 Err(due) => due,
             };
@@ -121,7 +121,7 @@ impl DeliveryBuffer {
     /// Settles a delivery and frees its prefetch slot. Returns `Ok(None)` while other members of its entry are
     /// unsettled, and `Err` if its generation has ended.
     pub(crate) fn settle(&self, item: &Item) -> Result<Option<oneshot::Receiver<Settled>>, ()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let ready = state.sum(|tracked| tracked.ready.len());
         let tracked = state.generations.get_mut(&item.generation.number()).ok_or(())?;
         let confirmation = match tracked.entries.settle(item.member) {
@@ -160,7 +160,7 @@ impl DeliveryBuffer {
 
     /// Releases a delivery for redelivery from this buffer. Fails if its generation has ended.
     pub(crate) fn release(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.generations.contains_key(&item.generation.number()) {
             return Err(());
         }
@@ -176,7 +176,7 @@ impl DeliveryBuffer {
     }
 
     pub(super) fn load(&self, generation: &Generation) -> Load {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let has_room = state.request_room(generation, self.prefetch);
         let tracked = state.generations.get(&generation.number());
         let own = tracked.map_or(0, |tracked| tracked.ready.len());
@@ -193,7 +193,7 @@ impl DeliveryBuffer {
 
     /// How many deliveries a generation has settled, if it has outstanding ones.
     pub(super) fn progress(&self, generation: &Generation) -> Option<u64> {
-        let state = self.lock();
+        let state = self.state.lock();
         let tracked = state.generations.get(&generation.number())?;
         (tracked.outstanding > 0).then_some(tracked.settlements)
     }
@@ -202,14 +202,14 @@ impl DeliveryBuffer {
     ///
     /// Settled entries are left out: the broker may or may not have counted them, and an error must be on the side of `false`.
     pub(super) fn has_returned(&self, backlog: u64) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let held: usize = state.generations.values().map(|tracked| tracked.entries.arrived()).sum();
         held as u64 >= backlog && state.generations.values().all(|tracked| tracked.unreturned == 0)
     }
 
     /// Takes the settlements to flush.
     pub(super) fn settled(&self, generation: &Generation) -> Vec<Settlement> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state
             .generations
             .get_mut(&generation.number())
@@ -219,7 +219,7 @@ impl DeliveryBuffer {
 
     /// Resolves the pending `ack` calls as staged, because the flush is postponed.
     pub(super) fn stage(&self, generation: &Generation) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(tracked) = state.generations.get_mut(&generation.number()) {
             tracked.settled.iter_mut().for_each(|settlement| settlement.respond(Settled::Staged));
         }
@@ -227,7 +227,7 @@ impl DeliveryBuffer {
 
     /// Ends a generation. Its buffered deliveries are dropped and its outstanding ackers become lost.
     pub(super) fn end(&self, generation: &Generation) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         generation.end();
         state.generations.remove(&generation.number());
         state.held.retain(|item| item.generation.number() != generation.number());
@@ -239,12 +239,8 @@ impl DeliveryBuffer {
     /// Ends all generations.
     pub(super) fn end_all(&self) {
         let lines: Vec<_> =
-            self.lock().generations.values().map(|tracked| Arc::clone(&tracked.generation)).collect();
+            self.state.lock().generations.values().map(|tracked| Arc::clone(&tracked.generation)).collect();
         lines.iter().for_each(|generation| self.end(generation));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

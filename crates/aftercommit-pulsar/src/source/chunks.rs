@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use aftercommit_core::SourceError;
 use aftercommit_core::driver::budget::{Budget, Stored};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pulsar::consumer::Message;
 use pulsar::proto::MessageMetadata;
 
@@ -70,7 +70,7 @@ impl Chunks {
     ) -> Result<Option<Message<Vec<u8>>>, SourceError> {
         let Some(key) = ChunkKey::of(message.metadata()) else { return Ok(Some(message)) };
         let (entry, index) = (EntryId::of(message.message_id()), message.metadata().chunk_id());
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let Some(mut found) = state.take_incomplete(key, entry, index) else { return Ok(None) };
         found.add(entry, index, std::mem::take(&mut message.payload.data), budget);
         if !found.is_complete() {
@@ -92,7 +92,7 @@ impl Chunks {
     ///
     /// A message's first entry comes last. If the acknowledgements are interrupted, the broker then retains all its chunks.
     pub(super) fn settle(&self, positions: impl IntoIterator<Item = EntryId>) -> Vec<EntryId> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let mut all = std::mem::take(&mut state.duplicates);
         for position in positions {
             if let Some((key, entries)) = state.delivered.remove(&position) {
@@ -106,20 +106,16 @@ impl Chunks {
     }
 
     pub(super) fn has_incomplete(&self) -> bool {
-        !self.lock().incomplete.is_empty()
+        !self.0.lock().incomplete.is_empty()
     }
 
     pub(super) fn is_incomplete(&self, key: &ChunkKey) -> bool {
-        self.lock().incomplete.iter().any(|message| message.key == *key)
+        self.0.lock().incomplete.iter().any(|message| message.key == *key)
     }
 
     /// Drops the incomplete messages before this entry, which another consumer has handled or the operator has skipped.
     pub(super) fn forget_before(&self, unacknowledged: EntryId) {
-        self.lock().incomplete.retain(|message| message.entries.last() >= Some(&unacknowledged));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.0.lock().incomplete.retain(|message| message.entries.last() >= Some(&unacknowledged));
     }
 }
 

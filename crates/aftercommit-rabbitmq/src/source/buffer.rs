@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_core::driver::Waiting;
 use aftercommit_core::driver::budget::{Budget, Buffered};
 use aftercommit_core::{Message, Redelivered, Redelivery, Settled, SourceError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -75,18 +75,18 @@ impl DeliveryBuffer {
     }
 
     pub(super) fn put(&self, item: Item) {
-        self.lock().put(item);
+        self.waiting.lock().put(item);
         self.changed.notify_one();
     }
 
     /// Whether no delivery is ready to be taken.
     pub(super) fn is_empty(&self) -> bool {
-        self.lock().ready() == 0
+        self.waiting.lock().ready() == 0
     }
 
     /// Releases a delivery for redelivery from this buffer. Fails if its generation has ended.
     pub(super) fn release(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         // Checked under the lock, because `end` clears the buffer under it.
         if item.generation.is_ended() {
             return Err(());
@@ -105,7 +105,7 @@ impl DeliveryBuffer {
 
     /// Ends a generation. Its buffered deliveries are dropped and its outstanding ackers become lost.
     pub(super) fn end(&self, generation: &Generation) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         generation.in_flight.close();
         *waiting = Waiting::default();
     }
@@ -113,7 +113,9 @@ impl DeliveryBuffer {
     /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
     pub(super) async fn take(&self, max: usize) -> Vec<Item> {
         loop {
-            let due = match self.lock().take_admitted(max, max, Instant::now(), |item| item.message.admit()) {
+            let taken =
+                self.waiting.lock().take_admitted(max, max, Instant::now(), |item| item.message.admit());
+            let due = match taken {
                 Ok(items) => return items,
                 Err(due) => due,
             };
@@ -122,9 +124,5 @@ impl DeliveryBuffer {
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting<Item, Instant>> {
-        self.waiting.lock()
     }
 }

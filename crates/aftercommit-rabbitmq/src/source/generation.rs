@@ -58,7 +58,7 @@ impl Generation {
     pub(super) async fn ack(self: &Arc<Self>, tag: u64) -> Result<(), lapin::Error> {
         let (reply, sent) = oneshot::channel();
         let is_first = {
-            let mut queued = self.queued();
+            let mut queued = self.queued.lock();
             queued.push((tag, reply));
             queued.len() == 1
         };
@@ -74,7 +74,7 @@ impl Generation {
     async fn send_queued(self: Arc<Self>) {
         // Locked until the frames are written: the broker closes the channel for a tag that an earlier frame has covered.
         let mut acked = self.acked.lock().await;
-        let mut group = std::mem::take(&mut *self.queued());
+        let mut group = std::mem::take(&mut *self.queued.lock());
         group.sort_unstable_by_key(|(tag, _)| *tag);
         self.has_acked.store(true, Ordering::Release);
         for (tag, _) in &group {
@@ -93,10 +93,6 @@ impl Generation {
             // The caller may have been cancelled.
             let _ = reply.send(result.clone());
         }
-    }
-
-    fn queued(&self) -> MutexGuard<'_, Vec<(u64, Reply)>> {
-        self.queued.lock()
     }
 
     /// Records a delivery as unacknowledged.

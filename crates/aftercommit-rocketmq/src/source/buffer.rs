@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_core::Backlog;
 use aftercommit_core::driver::Waiting;
 use aftercommit_core::driver::budget::Budget;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -62,12 +62,8 @@ impl Buffer {
         Self { prefetch, budget, state: Mutex::default(), changed }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let result = change(&mut self.lock());
+        let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
@@ -76,7 +72,7 @@ impl Buffer {
     async fn until<T>(&self, mut check: impl FnMut(&mut State) -> Result<T, Option<Instant>>) -> T {
         loop {
             let changed = pin!(self.changed.notified());
-            let result = check(&mut self.lock());
+            let result = check(&mut self.state.lock());
             match result {
                 Ok(value) => return value,
                 Err(None) => changed.await,
@@ -149,7 +145,7 @@ impl Buffer {
     /// Occupies a slot. With `ready`, the message becomes available in the same step, so it never counts as delivered.
     /// Call [`admitted`](Self::admitted) after the last message of a poll.
     pub(super) fn admit(self: &Arc<Self>, commands: Commands, ready: Option<Leased>) -> Slot {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.next_lease += 1;
         let number = state.next_lease;
         state.leases.insert(number, commands);
@@ -167,7 +163,7 @@ impl Buffer {
     }
 
     pub(super) fn leases(&self) -> Vec<Commands> {
-        self.lock().leases.values().cloned().collect()
+        self.state.lock().leases.values().cloned().collect()
     }
 }
 
@@ -185,7 +181,7 @@ impl Drop for Slot {
 
 impl Drop for Demand<'_> {
     fn drop(&mut self) {
-        self.0.lock().caller = None;
+        self.0.state.lock().caller = None;
     }
 }
 

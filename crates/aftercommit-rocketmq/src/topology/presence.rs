@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use aftercommit_core::SourceState;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::Admin;
 use super::admin::Master;
@@ -21,13 +21,13 @@ impl KnownMasters {
         cluster: &str,
         topic: &str,
     ) -> Result<SourceState, ClientError> {
-        let former = self.lock().get(topic).cloned().unwrap_or_default();
+        let former = self.0.lock().get(topic).cloned().unwrap_or_default();
         // First, because a broker registers all of its topics at once.
         let cluster = former.first().map_or(cluster, |master| &master.cluster);
         let registered = admin.masters(cluster).await;
         let masters = admin.masters(topic).await?;
         if !masters.is_empty() {
-            self.lock().insert(topic.to_owned(), masters);
+            self.0.lock().insert(topic.to_owned(), masters);
             return Ok(SourceState::Present);
         }
         // A service that refuses that request must not keep a consumer of an existing topic from starting.
@@ -35,9 +35,5 @@ impl KnownMasters {
         let is_registered = |master: &Master| registered.iter().any(|it| it.name == master.name);
         let is_missing = !registered.is_empty() && former.iter().all(is_registered);
         Ok(if is_missing { SourceState::Missing } else { SourceState::Unknown })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Vec<Master>>> {
-        self.0.lock()
     }
 }

@@ -9,7 +9,7 @@ use crate::source::topics::Partition;
 
 impl DeliveryBuffer {
     pub(crate) fn assignments(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
-        let state = self.lock();
+        let state = self.state.lock();
         let known = partitions.iter().filter_map(|partition| state.partitions.get(partition));
         known.map(|tracked| Arc::clone(&tracked.assignment)).collect()
     }
@@ -17,7 +17,7 @@ impl DeliveryBuffer {
     /// Stops deliveries from these partitions and drops their buffered records. In-flight deliveries can still be
     /// settled. Returns the affected assignments.
     pub(crate) fn revoke(&self, partitions: &[Partition]) -> Vec<Arc<Assignment>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let State { partitions: known, ready, held, .. } = &mut *state;
         let mut revoked = Vec::new();
         for partition in partitions {
@@ -38,7 +38,7 @@ impl DeliveryBuffer {
 
     /// Removes unsettled records from the reservation where none is in flight, because this process survived them.
     pub(crate) fn clear(&self, revoked: &[Arc<Assignment>]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let known =
             |tracked: &&mut PartitionState| revoked.iter().any(|one| Arc::ptr_eq(one, &tracked.assignment));
         state.partitions.values_mut().filter(known).for_each(PartitionState::clear);
@@ -59,7 +59,7 @@ impl DeliveryBuffer {
 
     /// Whether the stored reservations of these assignments cover no more than was delivered.
     pub(crate) fn is_released(&self, revoked: &[Arc<Assignment>]) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut unreleased = state.partitions.values().filter(|tracked| tracked.needs_release());
         !unreleased
             .any(|tracked| revoked.iter().any(|assignment| Arc::ptr_eq(assignment, &tracked.assignment)))
@@ -67,7 +67,7 @@ impl DeliveryBuffer {
 
     /// Ends these assignments. Their in-flight deliveries are lost.
     pub(crate) fn end(&self, ended: &[Arc<Assignment>]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for assignment in ended {
             assignment.end();
             let known = state.partitions.get(&assignment.partition());

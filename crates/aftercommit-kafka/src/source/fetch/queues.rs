@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::driver::budget::DEFAULT_MEMORY_BUDGET;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message as _};
@@ -74,19 +74,19 @@ impl<C: ConsumerContext> Queues<C> {
         partition: Partition,
         unparker: &Unparker,
     ) {
-        let queues = &mut self.lock().queues;
+        let queues = &mut self.0.lock().queues;
         // Dropping the old queue removes the partition's callback, so it must be dropped first.
         queues.remove(&partition);
         queues.insert(partition, Reader::open(client, topics, partition, unparker));
     }
 
     pub(crate) fn close(&self, partitions: &[Partition]) {
-        self.lock().queues.retain(|partition, _| !partitions.contains(partition));
+        self.0.lock().queues.retain(|partition, _| !partitions.contains(partition));
     }
 
     /// Breaks the reference cycle between the queues, the client and its context.
     pub(crate) fn clear(&self) {
-        self.lock().queues.clear();
+        self.0.lock().queues.clear();
     }
 
     /// Adds a record that arrived on the main queue.
@@ -94,7 +94,7 @@ impl<C: ConsumerContext> Queues<C> {
         let Some(partition) = topics.find(message.topic(), message.partition()) else { return };
         // One that follows a dropped record is fetched again.
         if let Some(reader) =
-            self.lock().queues.get_mut(&partition).filter(|reader| reader.ahead.dropped().is_none())
+            self.0.lock().queues.get_mut(&partition).filter(|reader| reader.ahead.dropped().is_none())
         {
             reader.push(topics, message);
         }
@@ -103,7 +103,7 @@ impl<C: ConsumerContext> Queues<C> {
     /// Notes the client's position in an assignment that began at `start`. Returns it, or the offset of an earlier undelivered record or
     /// unrecorded loss. Returns `None` if the partition is no longer read.
     pub(crate) fn pass(&self, partition: Partition, start: Option<i64>, position: i64) -> Option<i64> {
-        let mut open = self.lock();
+        let mut open = self.0.lock();
         let reader = open.queues.get_mut(&partition)?;
         if reader.ahead.dropped().is_none() {
             reader.observed.gaps.pass(position);
@@ -120,7 +120,7 @@ impl<C: ConsumerContext> Queues<C> {
 
     /// Those of the partitions that are paused, for backpressure or at a corrupt batch.
     pub(crate) fn stopped(&self, partitions: &[Partition]) -> Vec<Partition> {
-        let open = self.lock();
+        let open = self.0.lock();
         let is_paused = |reader: &Reader<C>| reader.is_paused() || reader.observed.is_stopped();
         partitions
             .iter()
@@ -131,7 +131,7 @@ impl<C: ConsumerContext> Queues<C> {
 
     /// Visits every partition, with the offset of its first record that was read and not delivered.
     pub(super) fn observe(&self, mut visit: impl FnMut(Partition, &mut Observed, Option<i64>)) {
-        for (partition, reader) in &mut self.lock().queues {
+        for (partition, reader) in &mut self.0.lock().queues {
             visit(*partition, &mut reader.observed, reader.ahead.next_offset());
         }
     }
@@ -139,7 +139,7 @@ impl<C: ConsumerContext> Queues<C> {
     /// Reads what the client has fetched.
     pub(crate) fn drain(&self, client: &BaseConsumer<C>, topics: &Topics) -> FillResult {
         let mut found = FillResult::default();
-        self.lock().drain(client, topics, &mut found);
+        self.0.lock().drain(client, topics, &mut found);
         found
     }
 
@@ -151,7 +151,7 @@ impl<C: ConsumerContext> Queues<C> {
         settings: &SourceSettings,
         found: &mut FillResult,
     ) {
-        let mut open = self.lock();
+        let mut open = self.0.lock();
         // Settlements may free slots during a pass. If the last pass finds none, the next settlement wakes this thread.
         while open.deliver(buffer, &settings.topics, found) {}
         buffer.free_settled();
@@ -161,10 +161,6 @@ impl<C: ConsumerContext> Queues<C> {
         if open.queues.values().any(Reader::is_paused) {
             found.wake_at(Instant::now() + RESUME_INTERVAL);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Open<C>> {
-        self.0.lock()
     }
 }
 

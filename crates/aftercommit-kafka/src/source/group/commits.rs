@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
@@ -48,19 +48,19 @@ impl Commits {
     ) -> Result<bool, KafkaError> {
         // Marked in flight first, so that a flush that finds nothing uncommitted still waits for this commit.
         let last = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             (state.since, state.advances_offset) = (Some(Instant::now()), true);
             state.topic
         };
         let due = buffer.due(|due| choose(due, last));
         let result = due.first().map(|first| {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             state.advances_offset = due.iter().any(PendingCommit::advances_offset);
             state.topic = first.assignment.partition().topic;
             drop(state);
             commit(client, topics, starts, buffer, &due)
         });
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.since = None;
         if let Some(result) = &result {
             state.failed = result.as_ref().err().map(reason);
@@ -89,20 +89,16 @@ impl Commits {
 
     /// Whether a commit that may advance an offset is in flight.
     pub(crate) fn is_advancing(&self) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.since.is_some() && state.advances_offset
     }
 
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
-        self.state().since
+        self.0.lock().since
     }
 
     pub(crate) fn failed(&self) -> Option<String> {
-        self.state().failed.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.0.lock().failed.clone()
     }
 }
 

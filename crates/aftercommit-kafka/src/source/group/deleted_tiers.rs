@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::KafkaResult;
@@ -29,7 +29,7 @@ struct State {
 impl DeletedTiers {
     /// Records missing partitions in which the group has a position.
     pub(crate) fn add(&self, partitions: Vec<Partition>) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.partitions.extend(partitions);
         state.since = Some(Instant::now());
     }
@@ -42,13 +42,13 @@ impl DeletedTiers {
         timeout: Duration,
     ) -> KafkaResult<()> {
         let (partitions, since) = {
-            let state = self.state();
+            let state = self.0.lock();
             (state.partitions.clone(), state.since)
         };
         let Some(since) = since else { return Ok(()) };
         let offsets = client.committed_offsets(topics.list(&partitions), timeout)?;
         let is_kept = offsets.elements().iter().any(|entry| matches!(entry.offset(), Offset::Offset(_)));
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.since == Some(since) && (!is_kept || since.elapsed() > REMOVAL_TIMEOUT) {
             *state = State { must_rejoin: true, ..State::default() };
         }
@@ -57,10 +57,6 @@ impl DeletedTiers {
 
     /// Returns `true` once when it is time to rejoin.
     pub(crate) fn take_rejoin(&self) -> bool {
-        std::mem::take(&mut self.state().must_rejoin)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        std::mem::take(&mut self.0.lock().must_rejoin)
     }
 }

@@ -79,8 +79,8 @@ fn incomplete_messages_are_bounded_and_never_acknowledged() {
     for entry in 0..1100 {
         assert_eq!(add(&chunks, entry, entry, "ab", 0), None);
     }
-    assert_eq!(chunks.lock().incomplete.len(), MAX_TRACKED);
+    assert_eq!(chunks.0.lock().incomplete.len(), MAX_TRACKED);
     chunks.forget_before(EntryId { ledger: 0, entry: 1099 });
-    assert_eq!(chunks.lock().incomplete.len(), 1);
+    assert_eq!(chunks.0.lock().incomplete.len(), 1);
     assert!(settle(&chunks, &[]).is_empty());
 }
