@@ -29,8 +29,7 @@ pub struct Client {
     host: Host,
     connection: Connection,
     captured: Arc<Captured>,
-    abort: CancellationToken,
-    _abort_on_drop: DropGuard,
+    abort: DropGuard,
 }
 
 impl Client {
@@ -75,7 +74,7 @@ impl Client {
         purpose: &str,
     ) -> Result<Result<Self, lapin::Error>, Elapsed> {
         let abort = CancellationToken::new();
-        let (end, guard) = (abort.clone(), abort.clone().drop_guard());
+        let guard = abort.clone().drop_guard();
         let captured = Arc::new(Captured::default());
         let Host { name, port } = host.clone();
         let properties = ConnectionProperties::default()
@@ -97,13 +96,7 @@ impl Client {
         let opening = Connection::connector(uri(config, host), wire::runtime(), connector, properties);
         // The first poll of `opening` queues the handshake.
         let (opened, ()) = join(timeout(config.connect_timeout, opening), async { queued.cancel() }).await;
-        Ok(opened?.map(|connection| Self {
-            host: host.clone(),
-            connection,
-            captured,
-            abort: end,
-            _abort_on_drop: guard,
-        }))
+        Ok(opened?.map(|connection| Self { host: host.clone(), connection, captured, abort: guard }))
     }
 
     /// Opens a channel within the connect timeout.
@@ -154,7 +147,7 @@ impl Client {
             // The socket is aborted whether or not the broker responds.
             let _ = timeout(CLOSE_TIMEOUT, self.connection.close(200, "closed".into())).await;
         }
-        self.abort.cancel();
+        self.abort.token().cancel();
     }
 }
 

@@ -41,10 +41,9 @@ pub(crate) struct RabbitSource {
     signal: Signal,
     prefetch: u16,
     order: Order,
-    stop: CancellationToken,
+    stop: DropGuard,
     backlog_queries: mpsc::Sender<oneshot::Sender<Backlog>>,
     supervisor: JoinHandle<()>,
-    _stop_on_drop: DropGuard,
 }
 
 impl RabbitSource {
@@ -76,18 +75,8 @@ impl RabbitSource {
         let (backlog_queries, queries) = mpsc::channel(1);
         let supervisor =
             Supervisor { spec, buffer: Arc::clone(&buffer), signal: signal.clone(), stop: stop.clone() };
-        let stop_on_drop = stop.clone().drop_guard();
         let supervisor = tokio::spawn(supervisor.run(first, queries));
-        Ok(Self {
-            buffer,
-            signal,
-            prefetch,
-            order,
-            stop,
-            backlog_queries,
-            supervisor,
-            _stop_on_drop: stop_on_drop,
-        })
+        Ok(Self { buffer, signal, prefetch, order, stop: stop.drop_guard(), backlog_queries, supervisor })
     }
 }
 
@@ -123,7 +112,7 @@ impl Source for RabbitSource {
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
-        self.stop.cancel();
+        drop(self.stop);
         self.supervisor.await.map_err(|error| SourceError::Backend {
             what: "its supervisor task panicked or was cancelled".to_owned(),
             source: Some(Box::new(error)),

@@ -91,9 +91,7 @@ fn member(mut metadata: &[u8]) -> Option<(u64, bool)> {
 }
 
 fn take<'a>(bytes: &mut &'a [u8], count: u64) -> Option<&'a [u8]> {
-    let (taken, rest) = bytes.split_at_checked(usize::try_from(count).ok()?)?;
-    *bytes = rest;
-    Some(taken)
+    bytes.split_off(..usize::try_from(count).ok()?)
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {

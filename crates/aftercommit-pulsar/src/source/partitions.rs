@@ -96,10 +96,7 @@ impl PartitionSupervisors {
     fn partitions(&self, count: u32) -> Vec<SubscriptionSpec> {
         let permits = max_permits(self.buffer.prefetch(), count);
         let spec = |topic: Topic| SubscriptionSpec { topic, permits, partitions: count, ..self.spec.clone() };
-        match count {
-            0 => vec![spec(self.spec.topic.clone())],
-            count => (0..count).map(|number| spec(self.spec.topic.partition(number))).collect(),
-        }
+        self.spec.topic.partitions(count).into_iter().map(spec).collect()
     }
 
     /// The secondary topic, with the permits of one partition.

@@ -34,13 +34,7 @@ impl SubscriptionSpec {
         settings: QueueSettings,
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
-        Ok(Self {
-            config: Arc::clone(&settings.config),
-            settings,
-            queue: name(&dead_letter_queue(subscription), "the queue's name")?,
-            prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-            is_dead_letters: true,
-            is_ordered: true,
-        })
+        let queue = name(&dead_letter_queue(subscription), "the queue's name")?;
+        Ok(Self { queue, is_dead_letters: true, is_ordered: true, ..Self::source(settings, subscription)? })
     }
 }
