@@ -3,14 +3,28 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use aftercommit_core::BrokerError;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaResult;
 
+use super::base;
 use super::context::ClientEvents;
-use crate::error::{Kind, code, kind};
+use crate::config::Config;
+use crate::error::{Kind, code, config_error, kind};
 
 const BACKOFF: Duration = Duration::from_millis(100);
+
+/// A client that reads the group's offsets.
+pub(crate) fn group_client(config: &Config, group: &str) -> Result<BaseConsumer<ClientEvents>, BrokerError> {
+    let client: BaseConsumer<_> = base(config)
+        .set("group.id", group)
+        .set("enable.auto.commit", "false")
+        .create_with_context(ClientEvents::new(config))
+        .map_err(|error| config_error(&error))?;
+    client.context().authenticate(|timeout| drop(client.poll(timeout)));
+    Ok(client)
+}
 
 /// The group's committed offsets. Blocks for up to `timeout`.
 ///

@@ -7,8 +7,9 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::group;
 use super::inspect::{describe, exists, place};
-use super::lag::{group_client, measure};
+use super::lag::measure;
 use super::retries::{former, retry};
+use crate::client::coordinator::group_client;
 use crate::client::drop_in_background;
 use crate::client::link::Link;
 use crate::config::Config;

@@ -10,8 +10,9 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::admin::Admin;
 use super::inspect::{place, require};
-use super::lag::{group_client, read_partitions};
+use super::lag::read_partitions;
 use super::{check_names, group};
+use crate::client::coordinator::group_client;
 use crate::client::drop_in_background;
 use crate::client::link::with_link;
 use crate::config::{Config, Start};

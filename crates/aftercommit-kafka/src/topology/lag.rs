@@ -13,11 +13,11 @@ use super::inspect::{describe, place, require};
 use super::retries::former;
 use super::{check_names, group};
 use crate::client::context::ClientEvents;
-use crate::client::coordinator::committed_offsets;
+use crate::client::coordinator::{committed_offsets, group_client};
+use crate::client::drop_in_background;
 use crate::client::link::with_link;
-use crate::client::{base, drop_in_background};
 use crate::config::Config;
-use crate::error::{broker_error, config_error};
+use crate::error::broker_error;
 
 /// The offsets between the group's commits and the ends of the partitions. Cancel safe.
 pub(crate) async fn lag(config: &Config, subscription: &Subscription) -> Result<u64, BrokerError> {
@@ -55,17 +55,6 @@ async fn read(
             .map_err(|error| broker_error(&link.address(), &place(source), "read the group's lag", error))
     })
     .await
-}
-
-/// A client that reads the group's offsets.
-pub(super) fn group_client(config: &Config, group: &str) -> Result<BaseConsumer<ClientEvents>, BrokerError> {
-    let client: BaseConsumer<_> = base(config)
-        .set("group.id", group)
-        .set("enable.auto.commit", "false")
-        .create_with_context(ClientEvents::new(config))
-        .map_err(|error| config_error(&error))?;
-    client.context().authenticate(|timeout| drop(client.poll(timeout)));
-    Ok(client)
 }
 
 pub(super) fn measure(

@@ -9,14 +9,12 @@ use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::commits::Uncommitted;
-use crate::client::base;
-use crate::client::context::ClientEvents;
-use crate::client::coordinator::committed_offsets;
+use crate::client::coordinator::{committed_offsets, group_client};
 use crate::error::reason;
 use crate::source::buffer::DeliveryBuffer;
 use crate::source::partition::reservation::reserved;
 use crate::source::settings::SourceSettings;
-use crate::source::topics::{Partition, Topics};
+use crate::source::topics::Topics;
 
 /// Loads the committed offsets and reservations of newly assigned partitions, which no other member can change any
 /// more. Blocks for one round trip.
@@ -59,12 +57,13 @@ pub(super) fn verify(
     let (reply, response) = mpsc::sync_channel(1);
     let partitions: Vec<_> = uncommitted.iter().map(|(assignment, _)| assignment.partition()).collect();
     let owned = settings.clone();
-    let fetch = move || {
-        // The caller may have timed out.
-        let on_result = |offsets| drop(reply.send(offsets));
-        if let Err(error) = fetch(&owned, &partitions, timeout, on_result) {
-            tracing::debug!(error = %reason(&error), "failed to create a client to verify the committed offsets");
+    let fetch = move || match group_client(&owned.config, &owned.group) {
+        Ok(client) => {
+            let offsets = committed_offsets(&client, &owned.topics.list(&partitions), timeout);
+            // The caller may have timed out.
+            drop(reply.send(offsets));
         }
+        Err(error) => tracing::debug!(%error, "failed to create a client to verify the committed offsets"),
     };
     // Dropping a client that reaches no broker can take longer than the timeout.
     let builder = thread::Builder::new().name(format!("kafka {} verify", settings.topics.source()));
@@ -72,21 +71,6 @@ pub(super) fn verify(
     let offsets = response.recv_timeout(timeout).map_err(|error| error.to_string())?;
     let offsets = offsets.map_err(|error| reason(&error))?;
     Ok(apply(&settings.topics, uncommitted, &offsets))
-}
-
-fn fetch(
-    settings: &SourceSettings,
-    partitions: &[Partition],
-    timeout: Duration,
-    on_result: impl FnOnce(KafkaResult<TopicPartitionList>),
-) -> KafkaResult<()> {
-    let client: BaseConsumer<ClientEvents> = base(&settings.config)
-        .set("group.id", &settings.group)
-        .set("enable.auto.commit", "false")
-        .create_with_context(ClientEvents::new(&settings.config))?;
-    client.context().authenticate(|timeout| drop(client.poll(timeout)));
-    on_result(committed_offsets(&client, &settings.topics.list(partitions), timeout));
-    Ok(())
 }
 
 fn apply(topics: &Topics, uncommitted: &Uncommitted, offsets: &TopicPartitionList) -> bool {
@@ -112,6 +96,7 @@ mod tests {
 
     use super::*;
     use crate::source::partition::assignment::Assignment;
+    use crate::source::topics::Partition;
 
     const TOPIC: &str = "orders";
 
