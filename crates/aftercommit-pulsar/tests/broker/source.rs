@@ -59,26 +59,6 @@ async fn subscription_created_at_latest_loses_nothing_across_restarts() {
 }
 
 #[tokio::test]
-async fn acknowledging_affects_only_that_delivery() {
-    let topic = Topic::new("neighbours", None).await;
-    topic.publish(0..5).await;
-    let mut source = topic.source(10).await;
-    let mut deliveries = take(&mut source, 5).await;
-    for index in [4, 2, 0] {
-        ack(deliveries.remove(index)).await.unwrap();
-    }
-    source.close().await.unwrap();
-    assert!(deliveries.iter().all(aftercommit_core::Delivery::is_lost));
-    for delivery in deliveries {
-        let error = ack(delivery).await.unwrap_err();
-        assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    }
-    let mut source = topic.source(10).await;
-    assert_eq!(numbers(&take(&mut source, 2).await), BTreeSet::from([1, 3]));
-    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
-}
-
-#[tokio::test]
 async fn batch_is_settled_with_its_last_member() {
     let topic = Topic::new("batch", None).await;
     topic.publish_batches(0..20, 10).await;
@@ -202,6 +182,7 @@ async fn close_hands_unsettled_messages_to_another_consumer() {
     assert!(take_until_idle(&mut second, QUIET).await.is_empty());
     let started_at = Instant::now();
     first.close().await.unwrap();
+    assert!(in_flight.iter().all(aftercommit_core::Delivery::is_lost));
     assert_eq!(numbers(&take(&mut second, 50).await), numbers(&in_flight));
     // Otherwise it would hold them for as long as its connection lives.
     assert!(started_at.elapsed() < Duration::from_secs(60), "{:?}", started_at.elapsed());

@@ -8,22 +8,6 @@ use crate::management;
 use crate::support::{Queue, ack, assert_no_delivery, config, plain_config, send, take_one, text};
 
 #[tokio::test]
-async fn missing_exchange_does_not_affect_later_publishes() {
-    let queue = Queue::new("missing").await;
-    let publisher = queue.publisher().await;
-    for _ in 0..3 {
-        let result = send(&*publisher, Destination::new("test.no.exchange"), Message::new("x")).await;
-        match result.unwrap_err() {
-            PublishError::Refused { later: true, reason, .. } => {
-                assert!(reason.contains("test.no.exchange"), "{reason}")
-            }
-            error => panic!("{error:?}"),
-        }
-        send(&*publisher, queue.destination(), Message::new("good")).await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn missing_exchange_does_not_affect_concurrent_publishes() {
     let queue = Queue::new("among").await;
     let publisher = queue.publisher().await;
@@ -38,8 +22,10 @@ async fn missing_exchange_does_not_affect_concurrent_publishes() {
     });
     for (n, result) in join_all(publishes).await {
         let is_expected = match (&result, n % 3) {
-            (Err(PublishError::Refused { later: true, .. }), 0)
-            | (Err(PublishError::Unroutable { .. }), 1) => true,
+            (Err(PublishError::Refused { later: true, reason, .. }), 0) => {
+                reason.contains("test.no.exchange")
+            }
+            (Err(PublishError::Unroutable { .. }), 1) => true,
             (Ok(_), rest) => rest == 2,
             _ => false,
         };

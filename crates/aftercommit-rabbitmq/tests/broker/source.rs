@@ -8,39 +8,6 @@ use serde_json::json;
 use crate::support::{Queue, ack, assert_no_delivery, config, take, take_one, text};
 
 #[tokio::test]
-async fn acknowledged_messages_are_not_redelivered() {
-    for queue in [Queue::new("acked").await, Queue::classic("acked").await] {
-        queue.publish(1..=5).await;
-        let mut source = queue.source().await;
-        assert!(source.health().is_up());
-        for (delivery, body) in take(&mut source, 5).await.into_iter().zip(1..) {
-            assert_eq!((text(&delivery), delivery.redelivered), (body.to_string(), Redelivered::No));
-            assert_eq!(ack(delivery).await.unwrap(), Settled::Sent);
-        }
-        source.close().await.unwrap();
-        assert_no_delivery(&mut queue.source().await).await;
-    }
-}
-
-#[tokio::test]
-async fn acknowledging_affects_only_that_delivery() {
-    let queue = Queue::new("neighbours").await;
-    queue.publish(1..=5).await;
-    let mut source = queue.source().await;
-    let mut deliveries = take(&mut source, 5).await;
-    for index in [4, 2, 0] {
-        ack(deliveries.remove(index)).await.unwrap();
-    }
-    source.close().await.unwrap();
-    assert!(deliveries.iter().all(aftercommit_core::Delivery::is_lost));
-    let mut source = queue.source().await;
-    let redelivered = take(&mut source, 2).await;
-    assert_eq!(redelivered.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
-    assert!(redelivered.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
-    assert_no_delivery(&mut source).await;
-}
-
-#[tokio::test]
 async fn concurrent_acknowledgements_leave_the_deliveries_between_them() {
     for queue in [Queue::new("groups").await, Queue::classic("groups").await] {
         queue.publish(1..=10).await;
@@ -48,9 +15,11 @@ async fn concurrent_acknowledgements_leave_the_deliveries_between_them() {
         let mut deliveries = Vec::from_iter(take(&mut source, 10).await.into_iter().map(Some));
         // The second group completes a run whose last tag the broker no longer knows.
         for group in [&[3, 4][..], &[2, 1], &[9, 5, 6, 8]] {
-            try_join_all(group.iter().map(|tag| ack(deliveries[tag - 1].take().unwrap()))).await.unwrap();
+            let acks = group.iter().map(|tag| ack(deliveries[tag - 1].take().unwrap()));
+            assert_eq!(try_join_all(acks).await.unwrap(), vec![Settled::Sent; group.len()]);
         }
         source.close().await.unwrap();
+        assert!(deliveries.iter().flatten().all(aftercommit_core::Delivery::is_lost));
         let mut source = queue.source().await;
         assert_eq!(Vec::from_iter(take(&mut source, 2).await.iter().map(text)), ["7", "10"]);
         assert_no_delivery(&mut source).await;

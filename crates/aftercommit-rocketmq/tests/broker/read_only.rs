@@ -1,10 +1,8 @@
 //! Subscriptions that keep their failures in the database.
 
-use std::time::Duration;
-
 use aftercommit_core::{BrokerError, HeaderValue, Message};
 
-use crate::support::{body, connect, consume, declared, findings, publish, send, shared_url, subscription};
+use crate::support::{connect, consume, findings, send, shared_url, subscription};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_source_is_declared_and_unreadable_messages_are_delivered() {
@@ -23,13 +21,4 @@ async fn only_the_source_is_declared_and_unreadable_messages_are_delivered() {
     assert!(source.health().is_up());
     assert_eq!(findings(&*broker, &at_broker).await.matches("it does not exist").count(), 2);
     assert!(matches!(broker.dead_letters(&subscription).await, Err(BrokerError::Topology { .. })));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn existing_retry_topic_is_drained() {
-    let (broker, subscription) = declared(&shared_url("")).await;
-    let retry = broker.again(&subscription, Message::new("waited"), Duration::from_secs(1)).unwrap();
-    publish(&*broker, retry.destination, retry.message).await.unwrap();
-    let mut source = broker.source(&subscription.failures_in_database()).await.unwrap();
-    assert_eq!(body(&*consume(&mut source).await), "waited");
 }

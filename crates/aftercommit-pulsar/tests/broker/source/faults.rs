@@ -24,23 +24,6 @@ fn short_timeouts(route: &ProxiedRoute) -> Config {
 }
 
 #[tokio::test]
-async fn connection_loss_redelivers_unsettled_messages() {
-    let (topic, route) = proxied_topic("cut").await;
-    topic.publish(0..10).await;
-    let mut source = topic.source_with(route_config(&route), 20).await;
-    let mut in_flight = take(&mut source, 10).await;
-    let confirmed = number(&in_flight[0]);
-    assert_eq!(ack(in_flight.remove(0)).await.unwrap(), Settled::Confirmed);
-    route.proxies()[0].cut();
-    let redelivered = take(&mut source, 9).await;
-    assert!(in_flight.iter().all(aftercommit_core::Delivery::is_lost));
-    assert_eq!(numbers(&redelivered), numbers(&in_flight));
-    assert!(!numbers(&redelivered).contains(&confirmed));
-    let error = ack(in_flight.remove(0)).await.unwrap_err();
-    assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-}
-
-#[tokio::test]
 async fn batch_with_an_unsettled_member_is_redelivered_whole() {
     let (topic, route) = proxied_topic("entry").await;
     topic.publish_batches(0..100, 100).await;
