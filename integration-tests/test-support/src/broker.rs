@@ -1,13 +1,41 @@
 //! Publishing, receiving and settling without an inbox.
 
 use aftercommit_core::{
-    Broker, Delivery, Destination, Finding, Message, Outgoing, PublishError, Publisher, Receipt, SettleError,
-    Settled, Signal, Source, Subscription,
+    Broker, BrokerError, Delivery, Destination, Finding, Message, Outgoing, PublishError, Publisher, Receipt,
+    SettleError, Settled, Signal, Source, Subscription,
 };
 use tokio::time::timeout;
 
 pub use crate::until::TIMEOUT;
 use crate::until::until;
+
+/// A name that no other test or run uses.
+pub fn unique(label: &str) -> String {
+    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
+}
+
+/// An undeclared subscription of the consumer `tester` to a source with a [`unique`] name.
+pub fn subscription(label: &str) -> Subscription {
+    Subscription::new("tester", unique(label)).unwrap()
+}
+
+/// The body as text. An absent body is empty.
+pub fn body(delivery: &Delivery) -> String {
+    String::from_utf8(delivery.message.body.as_deref().unwrap_or_default().to_vec()).unwrap()
+}
+
+/// Asserts that a call failed with an error that shows none of the secrets, and returns the error.
+pub fn error_without<T>(result: Result<T, BrokerError>, secrets: &[&str]) -> BrokerError {
+    let error = result.err().expect("the call should fail");
+    let shown = format!("{error} {error:?}");
+    assert!(!secrets.iter().any(|secret| shown.contains(secret)), "{shown}");
+    error
+}
+
+/// Asserts that access was denied permanently.
+pub fn assert_denied(error: &BrokerError) {
+    assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{error:?}");
+}
 
 /// Publishes one message.
 pub async fn send(

@@ -13,7 +13,8 @@ use rdkafka::message::OwnedMessage;
 use rdkafka::{Offset, TopicPartitionList};
 use test_servers::services::kafka::Operator;
 pub(crate) use test_support::broker::{
-    TIMEOUT, ack, only_finding, refused, send, take, take_one, until_down_with, until_up,
+    TIMEOUT, ack, body, only_finding, refused, send, subscription, take, take_one, unique, until_down_with,
+    until_up,
 };
 use test_support::kafka::server::with_long_timeouts;
 pub(crate) use test_support::until::until;
@@ -37,10 +38,6 @@ pub(crate) fn config_at(bootstrap: &str) -> Config {
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
     aftercommit_kafka::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
-}
-
-pub(crate) fn unique(label: &str) -> String {
-    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Runs a blocking operation with the operator.
@@ -95,11 +92,6 @@ impl Topic {
     pub(crate) async fn delete(self) {
         operate(move |operator| operator.delete_topic(&self.0)).await;
     }
-}
-
-/// A subscription whose topics are deleted at the end of the test.
-pub(crate) fn subscription(label: &str) -> Subscription {
-    Subscription::new("tester", unique(label)).unwrap()
 }
 
 pub(crate) fn dead(subscription: &Subscription) -> String {
@@ -158,10 +150,6 @@ pub(crate) async fn consume(source: &mut Box<dyn Source>, expected: &str) {
     let delivery = take_one(source).await;
     assert_eq!(body(&delivery), expected);
     ack(delivery).await.unwrap();
-}
-
-pub(crate) fn body(delivery: &Delivery) -> String {
-    String::from_utf8(delivery.message.body.clone().unwrap_or_default().to_vec()).unwrap()
 }
 
 /// The partition and offset.

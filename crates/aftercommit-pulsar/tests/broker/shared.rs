@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Destination, Message, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::Config;
 use test_servers::services::pulsar::{Operator, Start};
-pub(crate) use test_support::broker::{only_finding, refused, send};
+pub(crate) use test_support::broker::{only_finding, refused, send, subscription, unique};
 use test_support::pulsar::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
@@ -35,10 +35,6 @@ pub(crate) async fn client() -> pulsar::Pulsar<pulsar::TokioExecutor> {
     let url = test_servers::services::pulsar::url().unwrap();
     let url = url.split('?').next().unwrap();
     pulsar::Pulsar::builder(url, pulsar::TokioExecutor).build().await.expect(SETUP_HINT)
-}
-
-pub(crate) fn unique(label: &str) -> String {
-    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Runs a blocking administrative operation.
@@ -108,10 +104,6 @@ impl Topic {
     pub(crate) async fn delete(self) {
         operate(move |operator| operator.delete_topic(&self.0)).await;
     }
-}
-
-pub(crate) fn subscription(label: &str) -> Subscription {
-    Subscription::new("tester", unique(label)).unwrap()
 }
 
 pub(crate) fn dead(subscription: &Subscription) -> String {

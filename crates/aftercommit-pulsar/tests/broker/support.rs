@@ -11,6 +11,7 @@ use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 use test_servers::services::pulsar::{Operator, Start};
 pub(crate) use test_support::broker::{TIMEOUT, take, take_one, until_down, until_down_with, until_up};
+use test_support::broker::{body, unique};
 use test_support::pulsar::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 pub(crate) use test_support::until::until;
 
@@ -39,7 +40,7 @@ impl Topic {
     }
 
     pub(crate) async fn on(server: Arc<Server>, label: &str, partitions: Option<u32>) -> Self {
-        Self::named(server, format!("test.{label}.{}", uuid::Uuid::new_v4().simple()), partitions).await
+        Self::named(server, unique(label), partitions).await
     }
 
     pub(crate) async fn named(server: Arc<Server>, name: String, partitions: Option<u32>) -> Self {
@@ -141,9 +142,9 @@ pub(crate) async fn python(url: &str, token: &str, topic: &str, script: &str) {
 url, token, topic = sys.argv[1:]
 client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if token else None,
     logger=pulsar.ConsoleLogger(pulsar.LoggerLevel.Error))";
-    let python = test_servers::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let python = test_servers::python::with_clients().unwrap_or_else(|error| panic!("{error}"));
     let script = format!("{CONNECT}\n{script}\nclient.close()");
-    let mut command = tokio::process::Command::from(python);
+    let mut command = tokio::process::Command::new(python);
     command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);
     assert!(with_timeout(command.status()).await.unwrap().success(), "the Python client failed");
 }
@@ -162,8 +163,7 @@ pub(crate) async fn take_until_idle(source: &mut Box<dyn Source>, idle_timeout: 
 }
 
 pub(crate) fn number(delivery: &Delivery) -> usize {
-    let body = delivery.message.body.as_ref().unwrap();
-    std::str::from_utf8(body).unwrap().parse().unwrap()
+    body(delivery).parse().unwrap()
 }
 
 pub(crate) fn numbers(deliveries: &[Delivery]) -> BTreeSet<usize> {

@@ -13,7 +13,7 @@ fn reader(queue: &str) -> User {
 }
 
 fn subscription(label: &str) -> Subscription {
-    Subscription::new("tester", unique(label)).unwrap().failures_in_database()
+    crate::support::subscription(label).failures_in_database()
 }
 
 fn refusals(findings: Vec<Finding>) -> Vec<Finding> {

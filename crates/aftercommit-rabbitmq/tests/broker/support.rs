@@ -8,7 +8,7 @@ use aftercommit_core::{
     Broker, Delivery, Destination, HeaderValue, Headers, Message, Publisher, Source, Subscription,
 };
 use aftercommit_rabbitmq::{Config, QueueType};
-pub(crate) use test_support::broker::{ack, send, take, take_one};
+pub(crate) use test_support::broker::{ack, body as text, send, subscription, take, take_one, unique};
 use tokio::time::timeout;
 
 use crate::management;
@@ -38,14 +38,6 @@ pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
     aftercommit_rabbitmq::connect(config).await.unwrap_or_else(|error| {
         panic!("{error}\nThe tests need RabbitMQ: start it with `cargo xtask services up rabbitmq`")
     })
-}
-
-pub(crate) fn unique(label: &str) -> String {
-    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
-}
-
-pub(crate) fn subscription(label: &str) -> Subscription {
-    Subscription::new("tester", unique(label)).unwrap()
 }
 
 /// A declared queue without bindings, reached through the default exchange.
@@ -125,10 +117,6 @@ pub(crate) async fn assert_no_delivery(source: &mut Box<dyn Source>) {
     if let Ok(batch) = timeout(QUIET, source.recv(1)).await {
         panic!("unexpected delivery: {batch:?}");
     }
-}
-
-pub(crate) fn text(delivery: &Delivery) -> String {
-    String::from_utf8(delivery.message.body.as_deref().unwrap_or_default().to_vec()).unwrap()
 }
 
 /// A message with a binary key and body, properties, and headers of several types.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Message, Redelivered, Settled};
 
-use crate::support::{ack, body, declared, recv_many, send, shared_url, until};
+use crate::support::{ack, body, declared, send, shared_url, take, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_behind_an_abandoned_one_are_lost_and_redelivered_in_order() {
@@ -13,7 +13,7 @@ async fn messages_behind_an_abandoned_one_are_lost_and_redelivered_in_order() {
         send(&*broker, &subscription, Message::new(text).with_key(key)).await;
     }
     let mut source = broker.source(&subscription).await.unwrap();
-    let [first, second, third, fourth] = <[_; 4]>::try_from(recv_many(&mut source, 4).await).unwrap();
+    let [first, second, third, fourth] = <[_; 4]>::try_from(take(&mut source, 4).await).unwrap();
     assert_eq!(ack(third).await, Settled::Staged);
     assert_eq!(ack(first).await, Settled::Confirmed);
     drop(second);
@@ -21,7 +21,7 @@ async fn messages_behind_an_abandoned_one_are_lost_and_redelivered_in_order() {
     drop(fourth);
     // With a new message in the batch, the broker counts no redelivery.
     send(&*broker, &subscription, Message::new("5").with_key("b")).await;
-    let redelivered = recv_many(&mut source, 4).await;
+    let redelivered = take(&mut source, 4).await;
     assert_eq!(Vec::from_iter(redelivered.iter().map(|it| body(&it.message))), ["2", "3", "4", "5"]);
     assert_ne!(redelivered[0].redelivered, Redelivered::No);
 }

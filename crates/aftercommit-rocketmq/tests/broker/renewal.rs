@@ -4,7 +4,7 @@ use aftercommit_core::{Message, Settled};
 use serde_json::json;
 use test_servers::services::rocketmq::NodeOptions;
 
-use crate::support::{ack, body, declared, node, recv_many, send, shared_url, take_one};
+use crate::support::{ack, body, declared, node, send, shared_url, take, take_one};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Held {
@@ -38,11 +38,11 @@ async fn assert_not_redelivered(url: &str, held: Held) {
         send(&*broker, &subscription, Message::new(number.to_string()).with_key("k")).await;
     }
     if held == Held::RedeliveredBatch {
-        recv_many(&mut broker.source(&subscription).await.unwrap(), count.into()).await;
+        take(&mut broker.source(&subscription).await.unwrap(), count.into()).await;
         until_redelivered(url, 1).await;
     }
     let mut holder = broker.source(&subscription).await.unwrap();
-    let deliveries = recv_many(&mut holder, count.into()).await;
+    let deliveries = take(&mut holder, count.into()).await;
 
     let mut observer = broker.source(&subscription).await.unwrap();
     let holding = async {

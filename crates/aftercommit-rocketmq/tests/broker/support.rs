@@ -7,7 +7,7 @@ use aftercommit_core::{
 };
 use aftercommit_rocketmq::Config;
 use test_servers::services::rocketmq::{self, Node, NodeOptions};
-pub(crate) use test_support::broker::take_one;
+pub(crate) use test_support::broker::{take, take_one};
 pub(crate) use test_support::until::{TIMEOUT, until};
 use tokio::task::block_in_place;
 
@@ -56,17 +56,8 @@ pub(crate) async fn send(broker: &dyn Broker, to: &Subscription, message: Messag
     publish(broker, Destination::new(&to.source), message).await.unwrap();
 }
 
-pub(crate) async fn recv_many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
-    let mut deliveries = Vec::new();
-    while deliveries.len() < count {
-        deliveries.push(take_one(source).await);
-    }
-    deliveries
-}
-
-#[expect(clippy::disallowed_methods, reason = "these tests have no inbox")]
 pub(crate) async fn ack(delivery: Delivery) -> Settled {
-    delivery.into_acker().ack().await.unwrap()
+    test_support::broker::ack(delivery).await.unwrap()
 }
 
 /// Receives and acknowledges one message.

@@ -3,6 +3,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::BrokerError;
 use aftercommit_kafka::{Config, connect};
+use test_support::broker::error_without;
 use test_support::kafka::server::with_long_timeouts;
 
 /// Longer than a busy machine needs to detect the failure, and shorter than the maximum request timeout.
@@ -10,10 +11,8 @@ const FAIL_FAST: Duration = Duration::from_secs(45);
 
 async fn connect_error(config: Config) -> BrokerError {
     let since = Instant::now();
-    let error = connect(config).await.err().expect("connecting should fail");
+    let error = error_without(connect(config).await, &["hunter2"]);
     assert!(since.elapsed() < FAIL_FAST, "took {:?}", since.elapsed());
-    let shown = format!("{error} {error:?}");
-    assert!(!shown.contains("hunter2"), "{shown}");
     error
 }
 

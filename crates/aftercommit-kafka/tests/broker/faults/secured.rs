@@ -7,6 +7,7 @@ use aftercommit_core::{BrokerError, Destination, Message, PublishError, Subscrip
 use aftercommit_kafka::{Config, Sasl, connect};
 use test_servers::services::Certificates;
 use test_servers::services::kafka::{Node, NodeOptions, Security, User};
+use test_support::broker::{assert_denied, error_without};
 use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 
@@ -43,14 +44,7 @@ async fn round_trip(config: Config) {
 
 async fn connect_error(config: Config) -> BrokerError {
     let config = config.with_request_timeout(REFUSED_WITHIN).unwrap();
-    let error = connect(config).await.err().expect("connecting should fail");
-    let shown = format!("{error} {error:?}");
-    assert!(!shown.contains(PASSWORD) && !shown.contains("hunter3"), "{shown}");
-    error
-}
-
-fn assert_denied(error: &BrokerError) {
-    assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{error:?}");
+    error_without(connect(config).await, &[PASSWORD, "hunter3"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

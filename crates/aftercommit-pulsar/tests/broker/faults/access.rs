@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{BrokerError, Subscription};
 use aftercommit_pulsar::{Config, connect};
+use test_support::broker::error_without;
 use test_support::pulsar::server::with_long_timeouts;
 
 /// Less than the default connect and request timeouts together.
@@ -20,10 +21,8 @@ fn with_five_minute_timeouts(url: &str) -> Config {
 
 async fn connect_error(config: Config, within: Duration) -> BrokerError {
     let since = Instant::now();
-    let error = connect(config).await.err().expect("connecting should fail");
+    let error = error_without(connect(config).await, &["hunter2"]);
     assert!(since.elapsed() < within, "took {:?}", since.elapsed());
-    let shown = format!("{error} {error:?}");
-    assert!(!shown.contains("hunter2"), "{shown}");
     error
 }
 

@@ -9,6 +9,7 @@ use aftercommit_core::{
 };
 use aftercommit_pulsar::{Config, connect};
 use test_servers::services::pulsar::{Node, NodeOptions};
+use test_support::broker::{assert_denied, error_without};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 
@@ -25,14 +26,7 @@ async fn round_trip(config: Config) {
 }
 
 async fn connect_error(config: Config, secret: &str) -> BrokerError {
-    let error = connect(config).await.err().expect("connecting should fail");
-    let shown = format!("{error} {error:?}");
-    assert!(!shown.contains(secret), "{shown}");
-    error
-}
-
-fn assert_denied(error: &BrokerError) {
-    assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{error:?}");
+    error_without(connect(config).await, &[secret])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

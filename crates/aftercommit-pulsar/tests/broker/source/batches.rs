@@ -1,15 +1,14 @@
 //! Batches from Apache's client, and the data that the client library drops when it splits them.
 
-use std::io::Write;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::{Broker as _, Delivery, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
+use test_support::logs;
 use test_support::pulsar::server::route_config;
 
-use crate::support::{TIMEOUT, Topic, ack_all, take, until, until_down, with_timeout};
+use crate::support::{Topic, ack_all, take, until_down, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
 const NULLS: &str = r#"
@@ -97,31 +96,14 @@ async fn null_value_waits_while_the_rest_api_is_unavailable() {
     assert_eq!(all.iter().filter(|delivery| delivery.message.body.is_none()).count(), 2);
 }
 
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 /// The client library does not expose which batch members are acknowledged. Once it does, expect 40 deliveries.
 #[tokio::test]
 async fn partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
-    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    logs::capture();
     let topic = Topic::new("partly", None).await;
     topic.python(ACKNOWLEDGE_60_OF_100).await;
     let mut source = topic.source(200).await;
     ack_all(take(&mut source, 100).await).await;
     topic.until_entries(0).await;
-    let is_logged = || String::from_utf8_lossy(&log.0.lock().unwrap()).contains("at_least=60");
-    until("the warning", TIMEOUT, async || is_logged()).await;
+    logs::wait_for(&[&topic.name, "at_least=60"]).await;
 }

@@ -24,9 +24,9 @@ async fn publish(topic: &Topic, numbers: std::ops::Range<usize>, compression: &s
     let step = json!({
         "do": "send", "topic": topic.name, "messages": messages, "compression": compression, "batch": batch,
     });
-    let python = test_servers::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
+    let python = test_servers::python::with_clients().unwrap_or_else(|error| panic!("{error}"));
     let url = topic.server.url();
-    let mut child = Command::from(python)
+    let mut child = Command::new(python)
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(STEPS))
         .arg(url.split('?').next().unwrap())
         .env("PYTHONDONTWRITEBYTECODE", "1")

@@ -5,6 +5,7 @@ use aftercommit_core::{BrokerError, Concern, Finding};
 use aftercommit_rabbitmq::{Config, connect};
 use serde_json::json;
 use test_servers::services::rabbitmq::{Node, NodeOptions};
+use test_support::broker::{assert_denied, error_without};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 use url::Url;
@@ -13,17 +14,12 @@ use crate::support::{TIMEOUT, config, long_timeouts};
 
 async fn refused(config: Config) -> BrokerError {
     let result = timeout(TIMEOUT, connect(config)).await.expect("connect timed out");
-    let error = result.err().expect("connecting should fail");
-    let shown = format!("{error} {error:?}");
-    assert!(!shown.contains("hunter2"), "{shown}");
-    error
+    error_without(result, &["hunter2"])
 }
 
 #[tokio::test]
 async fn wrong_password_is_denied() {
-    let error = refused(config().with_credentials("guest", "hunter2")).await;
-    assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
-    assert!(!error.is_retryable());
+    assert_denied(&refused(config().with_credentials("guest", "hunter2")).await);
 }
 
 #[tokio::test]
