@@ -17,11 +17,6 @@ pub fn with_confluent_kafka() -> Result<PathBuf> {
     with_clients()
 }
 
-/// Like [`with_clients`], for `pulsar`.
-pub fn with_pulsar_client() -> Result<Command> {
-    with_clients().map(Command::new)
-}
-
 /// A Python interpreter that has the clients of `integration-tests/foreign/requirements.txt`.
 ///
 /// # Errors

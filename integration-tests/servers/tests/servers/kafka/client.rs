@@ -16,7 +16,7 @@ def send(producer, topic, partition, messages):
 
 /// Runs the program with librdkafka `settings` (`NAME=VALUE`, separated by spaces) and returns its output or its error.
 pub(crate) fn python(settings: &str, program: &str) -> Result<String, String> {
-    let python = test_servers::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
+    let python = test_servers::python::with_clients().unwrap_or_else(|error| panic!("{error}"));
     let output =
         Command::new(python).args(["-c", &format!("{PRELUDE}{program}"), settings]).output().expect("python");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
