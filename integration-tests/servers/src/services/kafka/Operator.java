@@ -89,9 +89,6 @@ public final class Operator {
             case "configure-topic":
                 configure(new ConfigResource(ConfigResource.Type.TOPIC, topic), settings(order));
                 return JSON.nullNode();
-            case "configure-broker":
-                configure(new ConfigResource(ConfigResource.Type.BROKER, "1"), settings(order));
-                return JSON.nullNode();
             case "add-partitions":
                 int total = order.get("partitions").asInt();
                 admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(total))).all().get();

@@ -101,11 +101,6 @@ impl Operator {
         self.send(json!({"do": "configure-topic", "topic": topic, "config": map(config)})).map(drop)
     }
 
-    /// Changes settings of the broker while it runs.
-    pub fn configure_broker(&self, config: &[(&str, &str)]) -> Result<()> {
-        self.send(json!({"do": "configure-broker", "config": map(config)})).map(drop)
-    }
-
     /// Adds partitions to a topic until there are `total`.
     pub fn add_partitions(&self, topic: &str, total: i32) -> Result<()> {
         self.send(json!({"do": "add-partitions", "topic": topic, "partitions": total})).map(drop)

@@ -32,7 +32,6 @@ fn topics(node: &Node, operator: &Operator) {
     assert!(text.contains("MSG_SIZE_TOO_LARGE"), "{text}");
     operator.configure_topic("topic", &[("max.message.bytes", "3000")]).unwrap();
     python(&servers, oversized).unwrap();
-    operator.configure_broker(&[("log.cleaner.backoff.ms", "100")]).unwrap();
 
     send(&node.bootstrap(), "topic", 9);
     assert_eq!(operator.ends("topic").unwrap()[&0], Ends { first: 0, stable: 10, end: 10 });
