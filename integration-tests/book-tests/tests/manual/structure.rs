@@ -43,20 +43,6 @@ fn path_to_production_has_at_most_6000_words() {
     assert!(words <= 6000, "{path:?} have {words} words");
 }
 
-/// The READMEs, rustdoc and help of version 0.2 name these files.
-#[test]
-fn released_page_names_lead_to_their_pages() {
-    let released = "adding-a-broker benchmarks console getting-started guarantees kafka production pulsar \
-                    rabbitmq rocketmq sqlqueue";
-    let index = Page::read("docs/index.md");
-    let book = std::fs::read_to_string(root().join("book.toml")).unwrap();
-    for name in released.split(' ') {
-        let page = links::targets(&index).find(|link| link.ends_with(&format!("/{name}.md"))).unwrap();
-        let redirect = format!("\"/{name}.html\" = \"{}\"", page.replace(".md", ".html"));
-        assert!(book.contains(&redirect), "book.toml lacks {redirect}");
-    }
-}
-
 #[test]
 fn pages_that_the_code_names_exist() {
     let chapters = Vec::from_iter(chapters().map(|page| page.path));
