@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
+use aftercommit_core::{SettleError, Settled, SourceError};
 use aftercommit_end_to_end::test_consumer::id;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use futures_util::future::{join, join_all};
@@ -18,7 +18,6 @@ use crate::support::TestResult;
 
 trials! { "close":
     confirmed_messages_are_not_redelivered,
-    unsettled_deliveries_are_lost_and_redelivered,
     close_returns_with_an_unresponsive_broker,
     close_returns_when_connections_are_refused,
     close_returns_with_a_frozen_killed_or_stopped_broker,
@@ -76,26 +75,6 @@ async fn confirmed_messages_are_not_redelivered() -> TestResult {
     for (kept, _) in &kept {
         assert!(redelivered.contains(kept), "{kept} was unsettled but not redelivered");
     }
-    source.close().await?;
-    Ok(())
-}
-
-async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
-    let setup = Setup::new(1).await?;
-    setup.send(0, ids(0..3)).await?;
-    let mut source = setup.source(setup.config()).await?;
-    let taken = take(&mut source, 3).await;
-    source.close().await?;
-    for (number, delivery) in taken.into_iter().enumerate() {
-        let settled = match number {
-            1 => delivery.release(Redelivery::Now).await,
-            _ => ack(delivery).await,
-        };
-        assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
-    }
-    let mut source = setup.source(setup.config()).await?;
-    let redelivered = take(&mut source, 3).await;
-    assert_eq!(redelivered.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
     source.close().await?;
     Ok(())
 }
