@@ -1,9 +1,31 @@
-//! Settings shared between the `crash_process` binary and its tests.
+//! Runs the `crash_process` binary, and has the settings that it shares with its tests.
 
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Stdio;
 use std::time::Duration;
 
 use aftercommit_core::{RetryPolicy, Subscription};
 use aftercommit_outbox::{OutboxStore, Relay};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use crate::database::Database;
+use crate::until::TIMEOUT;
+
+/// The command that runs `program` in this mode. Dropping its child kills it.
+#[must_use]
+pub fn command(program: &str, mode: &str, database: &Database, broker_url: &str) -> Command {
+    let mut command = Command::new(program);
+    command.args([mode, &database.url(), database.schema(), broker_url]);
+    command.stdin(Stdio::null()).kill_on_drop(true);
+    command
+}
+
+/// Asserts that the process kills itself at `step`.
+pub async fn expect_kill(mut process: Child, step: &str) {
+    let status = timeout(TIMEOUT, process.wait()).await.expect("a timely exit").expect("an exit status");
+    assert_eq!(status.signal(), Some(9), "{step}: expected SIGKILL, got {status}");
+}
 
 /// The message that aborts the process.
 pub const ABORTING_ID: &str = "aborts";

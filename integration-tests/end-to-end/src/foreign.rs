@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use aftercommit_core::BoxError;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -45,12 +46,22 @@ impl Script {
     /// Starts `foreign/NAME`.
     #[must_use]
     pub fn start(name: &str, args: &[&str]) -> Self {
-        let mut child = command(name, args)
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap_or_else(|error| panic!("{name}: {error}"));
+        Self::spawn(name, &mut command(name, args))
+    }
+
+    /// Starts any program. `name` is for error messages.
+    #[must_use]
+    pub fn spawn(name: &str, command: &mut Command) -> Self {
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn().unwrap_or_else(|error| panic!("{name}: {error}"));
         let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         Self { name: name.to_owned(), child, lines }
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) {
+        let pid = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        kill_process(pid.expect("a running program"), signal).expect("a running program");
     }
 
     /// Reads lines until one matches.

@@ -62,6 +62,12 @@ async fn blocking<T: Send + 'static>(what: impl FnOnce() -> test_servers::Result
     done.unwrap_or_else(|error| panic!("{error}"))
 }
 
+async fn start<N: Send + Sync + 'static>(
+    launch: impl FnOnce() -> test_servers::Result<N> + Send + 'static,
+) -> Private<N> {
+    Private(Arc::new(blocking(launch).await))
+}
+
 /// Settings for every private PostgreSQL: fast deadlock detection, and SQLSTATE and application name in the log.
 const POSTGRES: &str =
     "deadlock_timeout = 50ms\nlog_error_verbosity = verbose\nlog_line_prefix = '%m [%p] %a '\n";
@@ -69,8 +75,7 @@ const POSTGRES: &str =
 /// Starts a PostgreSQL for one test.
 pub async fn postgres(extra_config: &str) -> Private<postgres::Node> {
     let config = format!("{POSTGRES}{extra_config}");
-    let start = move || postgres::Node::start(postgres::NodeOptions { extra_config: &config });
-    Private(Arc::new(blocking(start).await))
+    start(move || postgres::Node::start(postgres::NodeOptions { extra_config: &config })).await
 }
 
 /// The PostgreSQL of this test binary, for tests that do not restart it.
@@ -86,39 +91,27 @@ pub async fn shared_postgres() -> &'static postgres::Node {
 
 /// Starts a MySQL or MariaDB for one test.
 pub async fn mysql(flavor: mysql::Flavor) -> Private<mysql::Node> {
-    let start = move || mysql::Node::start(mysql::NodeOptions { flavor, extra_config: "" });
-    Private(Arc::new(blocking(start).await))
+    start(move || mysql::Node::start(mysql::NodeOptions { flavor, extra_config: "" })).await
 }
 
 /// Starts a RabbitMQ for one test.
-pub async fn rabbitmq(extra_config: &str) -> Private<rabbitmq::Node> {
-    let config = extra_config.to_owned();
-    let start = move || rabbitmq::Node::start(rabbitmq::NodeOptions { extra_config: &config });
-    Private(Arc::new(blocking(start).await))
+pub async fn rabbitmq(extra_config: &'static str) -> Private<rabbitmq::Node> {
+    start(move || rabbitmq::Node::start(rabbitmq::NodeOptions { extra_config })).await
 }
 
 /// Starts a Kafka for one test, with one listener for a proxy.
-pub async fn kafka(extra_config: &str) -> Private<kafka::Node> {
-    let config = extra_config.to_owned();
-    let start = move || {
-        let options = kafka::NodeOptions { extra_config: &config, proxied: 1, ..Default::default() };
-        kafka::Node::start(options)
-    };
-    Private(Arc::new(blocking(start).await))
+pub async fn kafka(extra_config: &'static str) -> Private<kafka::Node> {
+    let options = move || kafka::NodeOptions { extra_config, proxied: 1, ..Default::default() };
+    start(move || kafka::Node::start(options())).await
 }
 
 /// Starts a Pulsar for one test, with one listener for a proxy.
-pub async fn pulsar(extra_config: &str) -> Private<pulsar::Node> {
-    let config = extra_config.to_owned();
-    let start = move || {
-        let options = pulsar::NodeOptions { extra_config: &config, proxied: 1, ..Default::default() };
-        pulsar::Node::start(options)
-    };
-    Private(Arc::new(blocking(start).await))
+pub async fn pulsar(extra_config: &'static str) -> Private<pulsar::Node> {
+    let options = move || pulsar::NodeOptions { extra_config, proxied: 1, ..Default::default() };
+    start(move || pulsar::Node::start(options())).await
 }
 
 /// Starts a RocketMQ for one test.
 pub async fn rocketmq(broker_config: &'static str) -> Private<rocketmq::Node> {
-    let start = move || rocketmq::Node::start(rocketmq::NodeOptions { broker_config, ..Default::default() });
-    Private(Arc::new(blocking(start).await))
+    start(move || rocketmq::Node::start(rocketmq::NodeOptions { broker_config, ..Default::default() })).await
 }

@@ -9,6 +9,8 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Broker, BrokerError, Destination, Message, Outgoing, Publisher, Subscription};
 use aftercommit_sql::pgqueue;
 use futures_util::StreamExt as _;
+use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
+use tokio::task::block_in_place;
 
 use crate::until::TIMEOUT;
 
@@ -59,11 +61,11 @@ impl Product {
         let known = |url: test_servers::Result<String>| url.expect("AFTERCOMMIT_PORT_BASE");
         match self {
             Self::SqlQueue => format!("sqlqueue:{}", file(test).display()),
-            Self::RabbitMq => known(test_servers::services::rabbitmq::url()),
-            Self::Classic => format!("{}?queue_type=classic", known(test_servers::services::rabbitmq::url())),
-            Self::Kafka => known(test_servers::services::kafka::url()),
-            Self::Pulsar => known(test_servers::services::pulsar::url()),
-            Self::RocketMq => known(test_servers::services::rocketmq::url()),
+            Self::RabbitMq => known(rabbitmq::url()),
+            Self::Classic => format!("{}?queue_type=classic", known(rabbitmq::url())),
+            Self::Kafka => known(kafka::url()),
+            Self::Pulsar => known(pulsar::url()),
+            Self::RocketMq => known(rocketmq::url()),
         }
     }
 
@@ -77,6 +79,24 @@ impl Product {
             Self::Kafka | Self::Pulsar | Self::RocketMq => Destination::new(&subscription.source),
         }
     }
+
+    /// Deletes a queue or topic on the shared server. Blocks.
+    pub fn delete(self, name: &str) {
+        let deleted = block_in_place(|| match self {
+            Self::SqlQueue => panic!("a queue file has no shared server"),
+            Self::RabbitMq | Self::Classic => rabbitmq::operator()?.delete_queue(name),
+            Self::Kafka => kafka_operator().delete_topic(name),
+            Self::Pulsar => pulsar::operator()?.delete_topic(name),
+            Self::RocketMq => rocketmq::operator()?.delete_topic(&name.replace('.', "--")),
+        });
+        deleted.expect("a deletion");
+    }
+}
+
+/// The administrative client of the shared Kafka.
+#[must_use]
+pub fn kafka_operator() -> kafka::Operator {
+    kafka::Operator::at(&kafka::bootstrap().expect("AFTERCOMMIT_PORT_BASE"), TIMEOUT).expect("an operator")
 }
 
 /// A proxy for the shared RabbitMQ, and the URL through it.

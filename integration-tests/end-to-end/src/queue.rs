@@ -3,13 +3,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use aftercommit_core::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
-use aftercommit_rabbitmq::Config;
-use futures_util::StreamExt;
+use aftercommit_core::{Broker, Destination, Message, Subscription};
 use lapin::options::QueueDeclareOptions;
 use lapin::types::FieldTable;
 use lapin::{Connection, ConnectionProperties};
 
+use crate::products::{connect_with, publish};
 use crate::until::{TIMEOUT, until};
 
 /// A declared queue and the consumer it belongs to.
@@ -36,10 +35,8 @@ impl Queue {
 
     /// A queue on another server, for a consumer of this name.
     pub async fn on(url: &str, consumer: &str, queue: &str) -> Self {
-        let config = Config::new(url).and_then(|config| config.with_connect_timeout(TIMEOUT));
         // A busy server may confirm late.
-        let config = config.and_then(|config| config.with_publish_deadline(TIMEOUT));
-        let broker = aftercommit_rabbitmq::connect(config.expect("a RabbitMQ URL")).await;
+        let broker = connect_with(url, TIMEOUT).await;
         let broker = broker.unwrap_or_else(|error| {
             panic!("{error}\nThe tests need RabbitMQ: start it with `cargo xtask services up rabbitmq`")
         });
@@ -60,20 +57,11 @@ impl Queue {
         Destination::new("").with_routing_key(&self.subscription.source)
     }
 
-    /// A publisher.
-    pub async fn publisher(&self) -> Box<dyn Publisher> {
-        self.broker.publisher().await.expect("a publisher")
-    }
-
     /// Publishes one message per id, with the id as its body, and asserts that all are confirmed.
     pub async fn publish<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) {
-        let publisher = self.publisher().await;
-        let sends = ids.into_iter().map(|id| {
-            let id = id.as_ref().to_owned();
-            publisher.publish(Outgoing::new(self.destination(), Message::new(id.clone()).with_id(id)))
-        });
-        let results: Vec<_> = futures_util::stream::iter(sends).buffered(200).collect().await;
-        results.into_iter().for_each(|result| drop(result.expect("a confirmed publish")));
+        let publisher = self.broker.publisher().await.expect("a publisher");
+        let message = |id: I| Message::new(id.as_ref().to_owned()).with_id(id.as_ref().to_owned());
+        publish(&*publisher, &self.destination(), ids.into_iter().map(message)).await;
     }
 
     async fn wait_for_depth(&self, queue: &str, wanted: RangeInclusive<u32>) {

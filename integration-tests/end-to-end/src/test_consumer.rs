@@ -27,6 +27,8 @@ pub enum Step {
     /// Fails with this text.
     FailWith(String),
     Poison,
+    /// Returns this failure.
+    Return(Failure),
 }
 
 /// A handler that writes one row per message. Clones share the record of calls.
@@ -91,6 +93,7 @@ impl Handler<PgInbox> for TestHandler {
             Step::Fail => return Err(Failure::transient("it fails")),
             Step::FailWith(error) => return Err(Failure::transient(error)),
             Step::Poison => return Err(Failure::poison("malformed")),
+            Step::Return(failure) => return Err(failure),
         }
         let position = message.origin.position.as_deref().unwrap_or_default();
         effect(db, &id(message), position).await?;
@@ -110,8 +113,7 @@ pub async fn database() -> Result<Database, BoxError> {
 pub type Tune = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
 
 pub async fn shut_down(running: Running) -> Result<(), BoxError> {
-    running.shut_down();
-    Ok(running.ended().await?)
+    Ok(running.until(async {}).await?)
 }
 
 /// How many messages had this outcome, across all instances of the consumer.

@@ -60,7 +60,6 @@ async fn distinct_messages_add_no_metric_series() {
         assert!(!series.is_empty());
         assert_eq!(*known.get_or_insert_with(|| series.clone()), series);
     }
-    running.shut_down();
-    running.ended().await.unwrap();
+    running.until(async {}).await.unwrap();
     database.tear_down().await.unwrap();
 }

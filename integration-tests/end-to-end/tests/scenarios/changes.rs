@@ -1,32 +1,23 @@
 //! A rename, a start at new messages and a rebuild, with one body for every broker.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use aftercommit::Service;
 use aftercommit::admin::driver::RebuildError;
 use aftercommit::admin::{Admin, Operation, Operator, Rebuild};
-use aftercommit_core::{ConsumerName, Destination, EventType, Failure, History, Message, Subscription};
+use aftercommit_core::{ConsumerName, Destination, Failure, History, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
-use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::products::{self, Product, kafka_operator};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq};
 use aftercommit_inbox::{Consumer, Lease, LeaseRouter, Router};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{PgInbox, PgOutbox};
-use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnection;
 use test_support::logs;
 
 use crate::instance::Instance;
-
-#[derive(Serialize, Deserialize)]
-struct Placed(u32);
-
-impl EventType for Placed {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "placed";
-}
+use crate::sources::fixture::{Placed, order};
 
 async fn project(db: &mut PgConnection, order: &Placed, outbox: &PgOutbox) -> Result<(), Failure> {
     outbox.append(db, &Event::of(order).unwrap()).await?;
@@ -78,11 +69,7 @@ impl Shop {
 
     async fn publish(&self, orders: Range<u32>) {
         let publisher = products::connect(&self.url).await.unwrap().publisher().await.unwrap();
-        let message = |order: u32| {
-            let id = order.to_string();
-            Message::new(id.clone()).with_id(id.clone()).with_key(id).with_type(Placed::TYPE)
-        };
-        products::publish(&*publisher, &Destination::new(&self.topic), orders.map(message)).await;
+        products::publish(&*publisher, &Destination::new(&self.topic), orders.map(order)).await;
     }
 
     /// Waits for one effect of each order, and checks that each has appended one event.
@@ -239,8 +226,7 @@ async fn rebuild_is_refused_for_a_lease_handler_and_a_topic_without_its_first_me
         Ok(())
     }
     let shop = Shop::new(Product::Kafka, false).await;
-    let bootstrap = test_servers::services::kafka::bootstrap().unwrap();
-    let kafka = test_servers::services::kafka::Operator::at(&bootstrap, Duration::from_mins(1)).unwrap();
+    let kafka = kafka_operator();
     kafka.create_topic(&shop.topic, 1, &[]).unwrap();
     let instance = shop.start(shop.orders("totals")).await;
     shop.publish(0..10).await;

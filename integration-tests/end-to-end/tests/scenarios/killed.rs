@@ -2,14 +2,12 @@
 
 mod server;
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::Stdio;
 use std::time::Duration;
 
-use aftercommit_end_to_end::database::Database;
+use aftercommit_end_to_end::crash_process::{command, expect_kill};
 use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::test_consumer::database;
 use aftercommit_end_to_end::until::TIMEOUT;
-use tokio::process::Command;
 
 use server::Server;
 
@@ -61,8 +59,7 @@ async fn killed(seam: &str) -> StateAfterKill {
     let server = Server::get().await;
     let amqp = server.amqp_url();
     let queue = Queue::on(&amqp, &name, &name).await;
-    let postgres = test_servers::services::postgres::url().unwrap();
-    let database = Database::create(&postgres, "killed").await;
+    let database = database().await.unwrap();
     let ids: Vec<String> = (0..MESSAGES).map(|number| format!("evt-{number:02}")).collect();
     // Here every settlement must match an effect, so the poison message is published only for the second run.
     let defers_poison = seam == "after-commit";
@@ -72,13 +69,10 @@ async fn killed(seam: &str) -> StateAfterKill {
     queue.publish(&ids).await;
 
     let start = |seam: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_crash_process"));
-        command.args(["consumer", &postgres, database.schema(), &amqp, &name, seam]);
-        command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+        let mut command = command(env!("CARGO_BIN_EXE_crash_process"), "consumer", &database, &amqp);
+        command.arg(&name).arg(seam).spawn().unwrap()
     };
-    let mut first = start(seam);
-    let status = tokio::time::timeout(TIMEOUT, first.wait()).await.expect("a timely exit").unwrap();
-    assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
+    expect_kill(start(seam), seam).await;
     let left = server.until_requeued(&name).await;
     let effects = database.number("SELECT count(*) FROM effects").await;
     assert_eq!(

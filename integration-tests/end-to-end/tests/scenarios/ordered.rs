@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit::driver::product_of;
 use aftercommit::{ConnectError, connect};
 use aftercommit_core::{Broker, Destination, Message, Order, Severity, Source, Subscription};
-use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::products::{Product, kafka_operator};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use futures_util::future::{join_all, select_all};
@@ -168,8 +168,7 @@ async fn replay_window_follows_the_topics_retention() {
         connect(url).await.unwrap().replay_window(&subscriptions(url, topic)[0]).await.unwrap()
     };
     let (url, hour) = (Product::Kafka.url(""), Duration::from_hours(1));
-    let kafka =
-        test_servers::services::kafka::Operator::at(url.trim_start_matches("kafka://"), TIMEOUT).unwrap();
+    let kafka = kafka_operator();
     for (policy, retention, expected) in [
         ("delete", "7200000", Some(4 * hour)),
         ("compact,delete", "7200000", None),

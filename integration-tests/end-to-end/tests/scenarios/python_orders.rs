@@ -61,8 +61,7 @@ async fn ten_thousand_orders_are_applied_once_across_two_broker_restarts() {
     // Attempts are reset after the settlement.
     let attempts = "SELECT count(*) FROM inbox_attempts WHERE failures + starts > 0";
     until_eq("attempts of dead letters are reset", TIMEOUT, || db.number(attempts), 0).await;
-    running.shut_down();
-    running.ended().await.unwrap();
+    running.until(async {}).await.unwrap();
     node.wait_until_empty(ORDERS).await;
     db.assert_no_idle_transaction().await;
 

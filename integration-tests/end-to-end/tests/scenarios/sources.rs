@@ -13,7 +13,7 @@ macro_rules! on_each_broker {
 }
 
 mod counts;
-mod fixture;
+pub(crate) mod fixture;
 mod proxies;
 mod refusals;
 mod replacement;

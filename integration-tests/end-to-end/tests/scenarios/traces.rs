@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, RetryPolicy, Subscription};
+use aftercommit_end_to_end::products::connect_with_defaults;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, InboxStore, Outcome, batch_fn, handler_fn};
 use aftercommit_outbox::{Event, OutboxStore as _, Relay};
@@ -16,6 +17,7 @@ use sqlx::SqliteConnection;
 use tempfile::TempDir;
 use test_servers::services::{kafka, pulsar, rabbitmq, rocketmq};
 use test_support::lease::on_lease;
+use test_support::sql::broker as memory;
 use tracing::Instrument as _;
 
 use self::collector::{Collector, attribute};
@@ -132,25 +134,19 @@ async fn one_trace_reaches_the_retried_handler(broker: Arc<dyn Broker>, is_lease
     );
 }
 
-async fn memory() -> Arc<dyn Broker> {
-    let settings =
-        aftercommit_memory::Settings { time: aftercommit_memory::Time::Real, ..Default::default() };
-    Arc::new(aftercommit_memory::connect(settings).await.unwrap())
-}
-
 #[tokio::test]
 async fn in_memory() {
-    one_trace_reaches_the_retried_handler(memory().await, false).await;
+    one_trace_reaches_the_retried_handler(memory(), false).await;
 }
 
 #[tokio::test]
 async fn in_lease_mode() {
-    one_trace_reaches_the_retried_handler(memory().await, true).await;
+    one_trace_reaches_the_retried_handler(memory(), true).await;
 }
 
 #[tokio::test]
 async fn batch_span_links_to_each_message() {
-    let (collector, fixture) = (Collector::install(), Fixture::open(memory().await).await);
+    let (collector, fixture) = (Collector::install(), Fixture::open(memory()).await);
     fixture.checkout("order-1").await;
     fixture.checkout("order-2").await;
     let handler = batch_fn(|_: &mut SqliteConnection, all| {
@@ -171,27 +167,25 @@ async fn batch_span_links_to_each_message() {
 #[tokio::test]
 async fn on_rabbitmq() {
     let node = rabbitmq::Node::start(Default::default()).unwrap();
-    let config = aftercommit_rabbitmq::Config::new(&node.amqp_url()).unwrap();
-    one_trace_reaches_the_retried_handler(aftercommit_rabbitmq::connect(config).await.unwrap(), false).await;
+    let url = node.amqp_url();
+    one_trace_reaches_the_retried_handler(connect_with_defaults(&url).await.unwrap(), false).await;
 }
 
 #[tokio::test]
 async fn on_kafka() {
     let node = kafka::Node::start(Default::default()).unwrap();
-    let config = aftercommit_kafka::Config::new(&format!("kafka://{}", node.bootstrap())).unwrap();
-    one_trace_reaches_the_retried_handler(aftercommit_kafka::connect(config).await.unwrap(), false).await;
+    let url = format!("kafka://{}", node.bootstrap());
+    one_trace_reaches_the_retried_handler(connect_with_defaults(&url).await.unwrap(), false).await;
 }
 
 #[tokio::test]
 async fn on_pulsar() {
     let node = pulsar::Node::start(Default::default()).unwrap();
-    let config = aftercommit_pulsar::Config::new(&node.url()).unwrap();
-    one_trace_reaches_the_retried_handler(aftercommit_pulsar::connect(config).await.unwrap(), false).await;
+    one_trace_reaches_the_retried_handler(connect_with_defaults(&node.url()).await.unwrap(), false).await;
 }
 
 #[tokio::test]
 async fn on_rocketmq() {
     let node = rocketmq::Node::start(Default::default()).unwrap();
-    let config = aftercommit_rocketmq::Config::new(&node.url()).unwrap();
-    one_trace_reaches_the_retried_handler(aftercommit_rocketmq::connect(config).await.unwrap(), false).await;
+    one_trace_reaches_the_retried_handler(connect_with_defaults(&node.url()).await.unwrap(), false).await;
 }

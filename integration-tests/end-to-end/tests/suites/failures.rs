@@ -2,7 +2,6 @@
 
 mod classes;
 mod crashing;
-mod fixture;
 mod missing_destination;
 mod mixed;
 mod operator;

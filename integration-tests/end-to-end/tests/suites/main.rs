@@ -16,6 +16,7 @@ mod pulsar_cases;
 mod read_only_users;
 mod relay_crashes;
 mod rocketmq_cases;
+mod setup;
 
 use std::process::ExitCode;
 

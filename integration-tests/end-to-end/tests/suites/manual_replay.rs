@@ -10,18 +10,12 @@ use std::time::Duration;
 
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::driver::dead_letter::header;
-use aftercommit_core::{
-    BoxError, Delivery, Failure, FailureClass, HeaderValue, Message, RetryPolicy, Subscription,
-};
-use aftercommit_end_to_end::database::{Database, effect};
-use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_core::{BoxError, Delivery, Failure, FailureClass, HeaderValue, RetryPolicy, Subscription};
+use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, outcomes};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
-use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_sql::PgInbox;
-use async_trait::async_trait;
-use sqlx::postgres::PgConnection;
 use tokio::time::timeout;
 
 use crate::support::{DEADLINE, trial};
@@ -40,7 +34,6 @@ fn policy() -> Result<RetryPolicy, BoxError> {
 }
 
 async fn manual_replay(product: Product) -> Result<(), BoxError> {
-    Metrics::install();
     let name = format!("replay-{}", unique_suffix());
     let operator = Operator::new(product, &name);
     let broker = products::connect(&product.url(&name))
@@ -51,11 +44,11 @@ async fn manual_replay(product: Product) -> Result<(), BoxError> {
         subscription = subscription.with_binding(format!("{name}.events"), "order.*");
     }
     broker.declare(&subscription).await?;
-    let database = Database::create(&test_servers::services::postgres::url()?, "replay").await;
+    let database = database().await?;
     let is_fixed = Arc::new(AtomicBool::new(false));
-    let consumer = Consumer::new(database.inbox(), Billing { is_fixed: Arc::clone(&is_fixed) });
+    let consumer = billing(Arc::clone(&is_fixed)).consumer(&database);
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await?;
-    let outcome = |outcome| Metrics::read().count(&operator.consumer, metric::MESSAGES, outcome);
+    let outcome = |outcome| outcomes(&operator.consumer, outcome);
 
     let sent = operator.publish("waits").await;
     let waiting = operator.peek(&operator.tier()).await;
@@ -81,8 +74,7 @@ async fn manual_replay(product: Product) -> Result<(), BoxError> {
     operator.replay(&operator.direct_destination(), "keep").await;
     until_true("a duplicate is counted", TIMEOUT, || outcome("duplicate") == 1).await;
     database.expect_one_effect_each(&applied, TIMEOUT).await;
-    running.shut_down();
-    running.ended().await?;
+    running.until(async {}).await?;
 
     // The library's reader also sees only the second dead letter.
     let mut dead_letters = broker.dead_letters(&subscription.with_prefetch(10)?).await?;
@@ -104,21 +96,10 @@ async fn wait_for_dead_letter(database: &Database, is_dead_lettered: impl Fn() -
     until_eq("its attempts are reset", TIMEOUT, || database.number(attempts), 0).await;
 }
 
-struct Billing {
-    is_fixed: Arc<AtomicBool>,
-}
-
-#[async_trait]
-impl Handler<PgInbox> for Billing {
-    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-        let id = String::from_utf8_lossy(message.id.as_deref().unwrap_or_default());
-        if id == "waits" {
-            return Err(Failure::transient("the bank is unavailable"));
-        }
-        if !self.is_fixed.load(Ordering::SeqCst) {
-            return Err(Failure::invariant("no order 7"));
-        }
-        effect(db, &id, "").await?;
-        Ok(Handled::Applied)
-    }
+fn billing(is_fixed: Arc<AtomicBool>) -> TestHandler {
+    TestHandler::new(move |id| match id {
+        "waits" => Step::Return(Failure::transient("the bank is unavailable")),
+        _ if is_fixed.load(Ordering::SeqCst) => Step::Apply,
+        _ => Step::Return(Failure::invariant("no order 7")),
+    })
 }

@@ -13,7 +13,6 @@ use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::products;
 use aftercommit_end_to_end::until::TIMEOUT;
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
@@ -38,9 +37,7 @@ pub(crate) async fn run(inbox: PgInbox, url: &str, queue: &str, seam: &str) {
     let (broker, ids) = if url.starts_with("kafka") {
         (products::connect(url).await.unwrap(), IdPolicy::position())
     } else {
-        let config = Config::new(url).and_then(|config| config.with_connect_timeout(TIMEOUT));
-        let config = config.and_then(|config| config.with_publish_deadline(TIMEOUT)).expect("a RabbitMQ URL");
-        (aftercommit_rabbitmq::connect(config).await.unwrap(), IdPolicy::default())
+        (products::connect_with(url, TIMEOUT).await.unwrap(), IdPolicy::default())
     };
     let store = FaultyStore::new(inbox, script.clone());
     let running = Consumer::new(store, FaultyHandler::new(TestHandler, script.clone()))

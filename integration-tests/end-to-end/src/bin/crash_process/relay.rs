@@ -49,6 +49,5 @@ pub(crate) async fn run(outbox: PgOutbox, url: &str, fault: &[&str]) {
     let writes =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Complete, Side::After));
     until_true("the relay records its results", TIMEOUT, writes).await;
-    running.shut_down();
-    running.ended().await.unwrap();
+    running.until(async {}).await.unwrap();
 }

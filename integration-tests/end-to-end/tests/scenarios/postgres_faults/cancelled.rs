@@ -77,8 +77,7 @@ async fn interrupt(fixture: &Fixture, pool: &PgPool, number: u64) {
         let Ok(running) = started else { continue };
         sleep(Duration::from_millis(rng.random_range(0..2000))).await;
         if round % 2 == 0 {
-            running.shut_down();
-            running.ended().await.unwrap();
+            running.until(async {}).await.unwrap();
         }
     }
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Message, RetryPolicy};
-use aftercommit_end_to_end::database::{Database, effect};
+use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::queue::Queue;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, outcomes};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::{Consumer, Handled, Handler, Running, handler_fn, metric};
+use aftercommit_inbox::{Consumer, Handler, Running, metric};
 use aftercommit_sql::PgInbox;
-use sqlx::postgres::PgConnection;
 
 pub(crate) struct Fixture {
     pub(crate) db: Database,
@@ -67,7 +67,7 @@ impl Fixture {
     }
 
     pub(crate) fn outcomes(&self, outcome: &str) -> u64 {
-        Metrics::read().count(self.queue.consumer(), metric::MESSAGES, outcome)
+        outcomes(self.queue.consumer(), outcome)
     }
 
     /// Matching lines in the shared server's log from this fixture's sessions.
@@ -99,8 +99,7 @@ impl Fixture {
         self.db.expect_one_effect_each(ids, TIMEOUT).await;
         for running in running {
             assert!(running.health().is_alive());
-            running.shut_down();
-            running.ended().await.unwrap();
+            running.until(async {}).await.unwrap();
         }
         self.queue.wait_until_empty().await;
         self.db.assert_no_idle_transaction().await;
@@ -120,11 +119,6 @@ pub(crate) fn id(message: &Message) -> &str {
     std::str::from_utf8(message.id.as_deref().unwrap()).unwrap()
 }
 
-pub(crate) fn inserting_handler() -> impl Handler<PgInbox> {
-    handler_fn(|db: &mut PgConnection, message: &Message| {
-        Box::pin(async move {
-            effect(db, id(message), "").await?;
-            Ok(Handled::Applied)
-        })
-    })
+pub(crate) fn inserting_handler() -> TestHandler {
+    TestHandler::new(|_| Step::Apply)
 }

@@ -1,20 +1,17 @@
 //! A consumer process that is frozen while it holds a claim.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use aftercommit_core::{Message, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
-use aftercommit_end_to_end::products::proxied_rabbitmq;
+use aftercommit_end_to_end::foreign::Script;
+use aftercommit_end_to_end::products::{connect, proxied_rabbitmq};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
-use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use sqlx::postgres::PgConnection;
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
-use tokio::time::timeout;
+use tokio::process::Command;
 
 use super::fixture::{Fixture, inserting_handler};
 
@@ -31,18 +28,13 @@ async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     let fixture = Fixture::new("frozen").await;
     let (proxy, proxied) = proxied_rabbitmq();
     let role = [&fixture.db.url(), fixture.db.schema(), &proxied].join("\n");
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", NAME, "--nocapture"])
-        .env(ROLE, role)
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", NAME, "--nocapture"]).env(ROLE, role);
+    let mut child = Script::spawn("the consumer", &mut command);
 
     fixture.queue.publish(["X"]).await;
-    wait_for(&mut lines, "holding").await;
-    signal(&child, Signal::STOP);
+    child.wait_for("its claim", TIMEOUT, |line| line.contains("holding")).await;
+    child.signal(Signal::STOP);
     let successor = fixture.start(fixture.consumer(inserting_handler())).await;
     proxy.cut();
     let has_timed_out = || async { !fixture.log_lines("55P03").await.is_empty() };
@@ -51,28 +43,11 @@ async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     fixture.db.expect_one_effect_each(&one, TIMEOUT).await;
 
     // On resuming it finds its transaction terminated; any redelivery is a duplicate.
-    signal(&child, Signal::CONT);
-    wait_for(&mut lines, "second write failed").await;
+    child.signal(Signal::CONT);
+    child.wait_for("its failed write", TIMEOUT, |line| line.contains("second write failed")).await;
     drop(child);
     fixture.finish([successor], &one).await;
     fixture.queue.wait_for_dead_letters(0).await;
-}
-
-async fn wait_for(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
-    let wait_for = async {
-        while let Some(line) = lines.next_line().await.unwrap() {
-            if line.contains(what) {
-                return;
-            }
-        }
-        panic!("the child exited before printing: {what}");
-    };
-    timeout(TIMEOUT, wait_for).await.expect(what);
-}
-
-fn signal(child: &Child, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(child.id().unwrap()).unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
 }
 
 /// The child process: claims, prints `holding`, and writes again after the idle timeout.
@@ -95,8 +70,7 @@ async fn run_child(role: &str) {
             Ok(Handled::Applied)
         })
     });
-    let config = Config::new(amqp).unwrap().with_connect_timeout(TIMEOUT).unwrap();
-    let broker = aftercommit_rabbitmq::connect(config).await.unwrap();
+    let broker = connect(amqp).await.unwrap();
     let consumer = Consumer::new(PgInbox::with_options(database.pool(6), options), handler).deadline(None);
     let subscription = Subscription::new(schema, schema).unwrap();
     consumer.run(broker, subscription, std::future::pending()).await.unwrap();

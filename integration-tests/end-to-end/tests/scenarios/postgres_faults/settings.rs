@@ -32,8 +32,7 @@ async fn synchronous_commit_off_for_the_role_is_refused() {
     fixture.db.run(&format!("ALTER ROLE {role} RESET synchronous_commit")).await;
     let fixed = fixture.db.with(|server| server.username(&role)).inbox();
     let running = fixture.start(fixture.consumer_on(fixed, inserting_handler())).await;
-    running.shut_down();
-    running.ended().await.unwrap();
+    running.until(async {}).await.unwrap();
 }
 
 #[tokio::test]

@@ -36,7 +36,6 @@ async fn message_released_at_shutdown_is_not_overtaken() {
         Consumer::new(PgInbox::with_options(db.pool(3), db.options()), inserting_handler()).lanes(1);
     let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
     db.until_blocked("the consumer waits for the claim").await;
-    running.shut_down();
-    running.ended().await.unwrap();
+    running.until(async {}).await.unwrap();
     assert_eq!(db.effects().await, BTreeMap::new());
 }

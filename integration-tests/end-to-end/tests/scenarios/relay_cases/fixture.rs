@@ -55,8 +55,7 @@ pub(crate) async fn received(queue: &Queue, enough: impl Fn(&[String]) -> bool) 
 /// Shuts down the relays and drops the schema.
 pub(crate) async fn tear_down(relays: impl IntoIterator<Item = Running>, db: &Database) {
     for relay in relays {
-        relay.shut_down();
-        relay.ended().await.unwrap();
+        relay.until(async {}).await.unwrap();
     }
     db.drop_schema().await;
 }

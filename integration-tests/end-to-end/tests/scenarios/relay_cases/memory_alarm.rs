@@ -55,7 +55,6 @@ async fn blocked_publishing_holds_no_transaction() {
     let shipped = orders.iter().map(|id| format!("shipped-{id}"));
     let all: Vec<_> = shipped.chain(waiting).chain(orders.iter().cloned()).collect();
     db.expect_one_effect_each(&all, TIMEOUT).await;
-    consumer.shut_down();
-    consumer.ended().await.unwrap();
+    consumer.until(async {}).await.unwrap();
     tear_down([relay], &db).await;
 }

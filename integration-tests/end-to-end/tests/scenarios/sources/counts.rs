@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aftercommit::admin::status::{Kind, Severity};
 use aftercommit_core::{Destination, HeaderValue};
-use aftercommit_end_to_end::products::{self, Product};
+use aftercommit_end_to_end::products::{self, Product, kafka_operator};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
-use super::fixture::{Shop, kafka_operator, order};
+use super::fixture::{Shop, order};
 
 on_each_broker!(messages_that_cannot_be_received_cause_no_critical_finding);
 

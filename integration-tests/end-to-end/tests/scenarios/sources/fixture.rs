@@ -16,12 +16,12 @@ use aftercommit_inbox::{Consumer, Router};
 use aftercommit_sql::PgInbox;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnection;
-use test_servers::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+use test_servers::services::postgres;
 
 use crate::instance::Instance;
 
 #[derive(Serialize, Deserialize)]
-struct Placed(u32);
+pub(crate) struct Placed(pub(crate) u32);
 
 impl EventType for Placed {
     const TOPIC: &str = "orders";
@@ -32,17 +32,13 @@ async fn project(db: &mut PgConnection, order: &Placed) -> Result<(), Failure> {
     effect(db, &order.0.to_string(), "").await
 }
 
-pub(super) fn order(number: u32) -> Message {
+pub(crate) fn order(number: u32) -> Message {
     let id = number.to_string();
     Message::new(id.clone()).with_id(id.clone()).with_key(id).with_type(Placed::TYPE)
 }
 
 pub(super) fn consumer(store: PgInbox) -> Consumer<PgInbox> {
     Consumer::new(store, Router::new().event(project))
-}
-
-pub(super) fn kafka_operator() -> kafka::Operator {
-    kafka::Operator::at(&kafka::bootstrap().unwrap(), TIMEOUT).unwrap()
 }
 
 pub(super) struct Shop {
@@ -107,14 +103,7 @@ impl Shop {
     }
 
     pub(super) fn delete_source(&self) {
-        let source = self.subscription().source;
-        let deleted = tokio::task::block_in_place(|| match self.product {
-            Product::Kafka => kafka_operator().delete_topic(&source),
-            Product::Pulsar => pulsar::operator()?.delete_topic(&source),
-            Product::RocketMq => rocketmq::operator()?.delete_topic(&source),
-            _ => rabbitmq::operator()?.delete_queue(&source),
-        });
-        deleted.unwrap();
+        self.product.delete(&self.subscription().source);
     }
 
     pub(super) async fn publish(&self, orders: Range<u32>) {

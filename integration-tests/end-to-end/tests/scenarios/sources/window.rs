@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use aftercommit_end_to_end::node;
-use aftercommit_end_to_end::products::Product;
+use aftercommit_end_to_end::products::{Product, kafka_operator};
 use aftercommit_inbox::Retention;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 
-use super::fixture::{Shop, consumer, kafka_operator};
+use super::fixture::{Shop, consumer};
 
 on_each_broker!(retention_outlasts_the_oldest_message_by_the_republishing_time);
 

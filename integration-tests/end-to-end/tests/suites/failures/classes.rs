@@ -1,22 +1,16 @@
 //! Follows one message of each failure class: the timing of its attempts, its content and the order of broker calls.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use aftercommit_conformance::driver::faults::{FaultyBroker, Script, Seam, Side};
-use aftercommit_core::{BoxError, Delay, Failure, HeaderValue, Message, RetryPolicy, Subscription};
-use aftercommit_end_to_end::database::effect;
-use aftercommit_end_to_end::metrics::Metrics;
+use aftercommit_core::{BoxError, Delay, Failure, HeaderValue, RetryPolicy, Subscription};
 use aftercommit_end_to_end::products::Product;
-use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::test_consumer::{Step, TestHandler, outcomes};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_sql::PgInbox;
-use async_trait::async_trait;
-use parking_lot::Mutex;
-use sqlx::postgres::PgConnection;
 
-use super::fixture::{Setup, attempts, class, message_with_id};
+use crate::setup::{Setup, attempts, class, message_with_id};
 use crate::support::TestResult;
 
 struct Row {
@@ -76,30 +70,26 @@ pub(crate) async fn each_class(product: Product) -> TestResult {
 }
 
 async fn check_row(setup: &Setup, row: &'static Row) -> TestResult {
-    Metrics::install();
-    let (script, seen) = (Script::record(), Arc::new(Mutex::new(Vec::new())));
+    let script = Script::record();
     let broker = Arc::new(FaultyBroker::new(setup.broker.clone(), script.clone()));
-    let handler = TestHandler { row, seen: Arc::clone(&seen) };
-    let consumer = Consumer::new(setup.database.inbox(), handler).lanes(1).max_batch(1);
+    let calls = AtomicUsize::new(0);
+    let handler = TestHandler::new(move |_| {
+        let fails = calls.fetch_add(1, Ordering::SeqCst) < row.times;
+        if fails { Step::Return((row.fails)()) } else { Step::Apply }
+    });
+    let consumer = handler.consumer(&setup.database).lanes(1).max_batch(1);
     let running = consumer.start(broker, setup.subscription.clone()).await?;
     let mut sent = message_with_id(row.id).with_key("k");
     sent.headers.append("foreign", HeaderValue::text("kept"));
     setup.publish(vec![sent]).await;
-    let ended = || {
-        ["applied", "parked"]
-            .iter()
-            .map(|end| Metrics::read().count(setup.name(), metric::MESSAGES, end))
-            .sum::<u64>()
-            == 1
-    };
+    let ended = || outcomes(setup.name(), "applied") + outcomes(setup.name(), "parked") == 1;
     until_true("the message has an outcome", TIMEOUT, ended).await;
-    running.shut_down();
-    running.ended().await?;
+    running.until(async {}).await?;
 
-    let seen = std::mem::take(&mut *seen.lock());
+    let seen = handler.seen();
     assert_eq!(seen.len(), row.calls, "{}: calls", row.id);
-    check_delays(row, &seen);
-    for (_, message) in &seen {
+    check_delays(row, &handler.call_times(row.id));
+    for message in &seen {
         assert_eq!(
             (message.body.as_deref(), message.key.as_deref()),
             (Some(row.id.as_bytes()), Some(&b"k"[..]))
@@ -122,12 +112,12 @@ fn effects(row: &Row) -> Vec<String> {
 }
 
 /// Asserts that no retry precedes its tier's delay, allowing for 10% jitter and broker clock error.
-fn check_delays(row: &Row, seen: &[(Instant, Message)]) {
+fn check_delays(row: &Row, calls: &[Instant]) {
     if row.id == "outage" {
         return;
     }
-    for (pair, delay) in seen.windows(2).zip(TIERS) {
-        let waited = pair[1].0 - pair[0].0;
+    for (pair, delay) in calls.windows(2).zip(TIERS) {
+        let waited = pair[1] - pair[0];
         assert!(waited >= delay.mul_f64(0.85), "{}: retry after {waited:?}, not {delay:?}", row.id);
     }
 }
@@ -169,25 +159,4 @@ async fn check_settle_order(setup: &Setup, row: &Row, script: &Script) -> Result
         assert_eq!(at(point).count(), count, "{}: {point:?} in {trace:?}", row.id);
     }
     Ok(())
-}
-
-struct TestHandler {
-    row: &'static Row,
-    seen: Arc<Mutex<Vec<(Instant, Message)>>>,
-}
-
-#[async_trait]
-impl Handler<PgInbox> for TestHandler {
-    async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
-        let calls = {
-            let mut seen = self.seen.lock();
-            seen.push((Instant::now(), message.clone()));
-            seen.len()
-        };
-        if calls <= self.row.times {
-            return Err((self.row.fails)());
-        }
-        effect(db, &id(message), "").await?;
-        Ok(Handled::Applied)
-    }
 }

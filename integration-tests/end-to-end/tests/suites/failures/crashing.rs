@@ -3,14 +3,14 @@
 use std::process::Stdio;
 
 use aftercommit_core::{BoxError, Message};
-use aftercommit_end_to_end::crash_process::{ABORTING_ID, CRASH_LIMIT, subscription};
+use aftercommit_end_to_end::crash_process::{ABORTING_ID, CRASH_LIMIT, command, subscription};
 use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::timeout;
 
-use super::fixture::{Setup, class, message_with_id, messages_with_ids};
+use crate::setup::{Setup, class, message_with_id, messages_with_ids};
 use crate::support::TestResult;
 
 pub(crate) async fn with_id(product: Product) -> TestResult {
@@ -59,19 +59,9 @@ fn start(setup: &Setup) -> Result<Child, BoxError> {
         Product::RocketMq => format!("{}&invisible_time=10000", setup.url),
         Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => setup.url.clone(),
     };
-    let child = Command::new(env!("CARGO_BIN_EXE_crash_process"))
-        .args([
-            "aborting-consumer",
-            &test_servers::services::postgres::url()?,
-            setup.database.schema(),
-            &url,
-            setup.name(),
-        ])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    Ok(child)
+    let mut command =
+        command(env!("CARGO_BIN_EXE_crash_process"), "aborting-consumer", &setup.database, &url);
+    Ok(command.arg(setup.name()).stdout(Stdio::piped()).spawn()?)
 }
 
 /// Returns `true` if the consumer dead-lettered the message, `false` if it crashed.

@@ -9,7 +9,7 @@ use aftercommit_end_to_end::test_consumer::{Step, TestHandler, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{HealthIssue, Running};
 
-use super::fixture::{Setup, message_with_id, messages_with_ids};
+use crate::setup::{Setup, message_with_id, messages_with_ids};
 use crate::support::TestResult;
 
 const TIER: Duration = Duration::from_secs(1);

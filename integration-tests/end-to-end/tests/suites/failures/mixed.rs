@@ -7,14 +7,14 @@ use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::metrics::Metrics;
 use aftercommit_end_to_end::products::Product;
-use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::test_consumer::{id, outcomes, settlements};
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
-use aftercommit_inbox::{Consumer, Handled, Handler, metric};
+use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::fixture::{Setup, attempts, class, messages_with_ids};
+use crate::setup::{Setup, attempts, class, messages_with_ids};
 use crate::support::TestResult;
 
 /// 2,000 messages expose miscounts; 10,000 on one broker expose slowness.
@@ -65,7 +65,7 @@ pub(crate) async fn accounted_for(product: Product) -> TestResult {
     let running = consumer.start(setup.broker.clone(), setup.subscription.clone()).await?;
     setup.publish(messages_with_ids(&ids(|_| true))).await;
 
-    let outcome = |outcome| Metrics::read().count(setup.name(), metric::MESSAGES, outcome);
+    let outcome = |outcome| outcomes(setup.name(), outcome);
     let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
     // The timeout applies to progress, not to the total time.
     let mut ended = count();
@@ -73,10 +73,9 @@ pub(crate) async fn accounted_for(product: Product) -> TestResult {
         until_true(&format!("more than {ended} have an outcome"), TIMEOUT, || count() > ended).await;
         ended = count();
     }
-    running.shut_down();
-    running.ended().await?;
+    running.until(async {}).await?;
     let dead = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
-    let lost = Metrics::read().count(setup.name(), metric::SETTLED, "lost");
+    let lost = settlements(setup.name(), "lost");
     assert_eq!(outcome("parked"), dead.len() as u64, "dead letters, after {lost} lost settlements");
 
     let done = ids(|kind| matches!(kind, Kind::Recovers | Kind::Rejected | Kind::Fine));

@@ -1,14 +1,12 @@
 //! Records without ids, identified by their position.
 
-use std::os::unix::process::ExitStatusExt as _;
-
 use aftercommit_core::{IdPolicy, Message};
+use aftercommit_end_to_end::crash_process::{command, expect_kill};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::test_consumer::{Step, TestHandler, database, shut_down};
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_kafka::connect;
 use futures_util::future::try_join_all;
-use tokio::process::Command;
 
 use super::fixture::{Setup, ids, start};
 use super::topics::recreate;
@@ -32,14 +30,11 @@ async fn each_of_2000_records_is_applied_once_despite_a_kill() -> TestResult {
     try_join_all(ids(0..2000).into_iter().map(|body| setup.publish(Message::new(body)))).await?;
     let url = format!("kafka://{}?session_timeout=4000", setup.server.bootstrap());
     let spawn = |seam: &str| {
-        Command::new(env!("CARGO_BIN_EXE_crash_process"))
-            .args(["consumer", &database.url(), database.schema(), &url, &setup.topic, seam])
-            .kill_on_drop(true)
-            .spawn()
+        let mut command = command(env!("CARGO_BIN_EXE_crash_process"), "consumer", &database, &url);
+        command.arg(&setup.topic).arg(seam).spawn()
     };
 
-    let status = tokio::time::timeout(TIMEOUT, spawn("after-300-commits")?.wait()).await??;
-    assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
+    expect_kill(spawn("after-300-commits")?, "after 300 commits").await;
     let applied = database.effects().await.len();
     let committed = setup.committed().await?.get(&0).copied().unwrap_or(0);
     assert!(

@@ -1,4 +1,4 @@
-//! The fixture: a private source and database schema.
+//! A test's own source and schema on the shared servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,12 +8,10 @@ use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Message, Publisher, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::products::{self, Product};
-use aftercommit_end_to_end::test_consumer::id;
+use aftercommit_end_to_end::test_consumer::{database, id};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::TIMEOUT;
 use tokio::time::timeout;
-
-use super::DEADLINE;
 
 pub(crate) struct Setup {
     pub(crate) product: Product,
@@ -35,7 +33,7 @@ impl Setup {
         let name = format!("{test}-{}", unique_suffix());
         let url = match product {
             // These tests count dead letters exactly. If a busy machine let a lease expire, its message could have two.
-            Product::SqlQueue => format!("{}?visibility={}", product.url(&name), DEADLINE.as_secs()),
+            Product::SqlQueue => format!("{}?visibility=1800", product.url(&name)),
             Product::RocketMq => format!("{}&invisible_time=120000", product.url(&name)),
             Product::RabbitMq | Product::Classic | Product::Kafka | Product::Pulsar => product.url(&name),
         };
@@ -46,7 +44,7 @@ impl Setup {
         broker.declare(&subscription).await?;
         let publisher = broker.publisher().await?;
         let to = product.destination(&subscription);
-        let database = Database::create(&test_servers::services::postgres::url()?, "failures").await;
+        let database = database().await?;
         Ok(Self { product, url, broker, publisher, subscription, to, database })
     }
 
@@ -93,13 +91,8 @@ pub(crate) fn message_with_id(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
 }
 
-/// The text of a header.
-pub(crate) fn text_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
-    message.headers.get(name).and_then(HeaderValue::as_str)
-}
-
 pub(crate) fn class(message: &Message) -> &str {
-    text_header(message, header::CLASS).unwrap_or("none")
+    message.headers.get(header::CLASS).and_then(HeaderValue::as_str).unwrap_or("none")
 }
 
 /// An integer on brokers with typed headers, otherwise text.
