@@ -18,7 +18,7 @@ pub trait InboxAdmin: RetentionStore {
     ///
     /// # Errors
     /// [`Fault::Schema`](aftercommit_core::Fault::Schema), naming the fix, if a table or a privilege is missing or the tables have another
-    /// version. For an operator or a reader, also if row-level security may hide rows.
+    /// version. Also if row-level security may hide rows.
     async fn check_role(&self, role: Role) -> Result<(), StoreError>;
 
     /// Returns at most `limit` entries, the most recent first.

@@ -255,9 +255,8 @@ async fn postgres_rows_behind_row_level_security_are_not_taken_for_none() {
     owner.execute("ALTER TABLE {s}.inbox_failures ENABLE ROW LEVEL SECURITY").await;
     owner.execute("CREATE POLICY some_rows ON {s}.inbox_failures USING (state = 'dead')").await;
     let refused = refusal(prune(&store).await);
-    for role in [Role::Operator, Role::Reader] {
-        assert_eq!(refusal(store.check_role(role).await), refused);
-    }
+    assert_eq!(refusal(store.check_role(Role::Reader).await), refused);
+    refusal(store.check().await);
     follow(owner, &refused).await;
     store.check_role(Role::Reader).await.unwrap();
     assert_eq!(prune(&store).await.unwrap(), 1);
@@ -267,6 +266,28 @@ async fn postgres_rows_behind_row_level_security_are_not_taken_for_none() {
     owner.execute("ALTER TABLE {s}.inbox_retention ENABLE ROW LEVEL SECURITY").await;
     follow(owner, &refusal(store.pruned_through(&billing()).await)).await;
     assert!(store.pruned_through(&billing()).await.unwrap().is_some());
+    owner.drop_role().await;
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn postgres_printed_policy_lets_a_writing_role_change_every_row() {
+    let database = Database::postgres().await;
+    let owner = &database.store;
+    owner.create_role().await;
+    fill(owner).await;
+    owner.execute(&documented_grants::<PgInbox>("operator")).await;
+    let store = owner.as_role().await;
+
+    // A worker does not use the audit log.
+    owner.execute("ALTER TABLE {s}.inbox_audit ENABLE ROW LEVEL SECURITY").await;
+    store.check().await.unwrap();
+    owner.execute("ALTER TABLE {s}.inbox_failures ENABLE ROW LEVEL SECURITY").await;
+    for role in [Role::Reader, Role::Worker, Role::Operator] {
+        follow(owner, &refusal(store.check_role(role).await)).await;
+        store.check_role(role).await.unwrap();
+    }
+    assert_eq!(store.texts("DELETE FROM {s}.inbox_failures RETURNING state").await.len(), 1);
     owner.drop_role().await;
     database.remove().await;
 }

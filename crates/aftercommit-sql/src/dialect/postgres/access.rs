@@ -11,16 +11,22 @@ use super::migrate::{MIGRATION, read_version};
 use super::syntax::DIALECT;
 use crate::executor::{Row, list};
 use crate::migration::{missing_table, require_current};
-use crate::names::prefixed_name;
+use crate::names::{prefixed_name, quoted};
 use crate::roles::{READ_WRITE, missing_privileges, privilege_list, privileges, refuse_missing};
 
 const CALL: &str = "checking the tables";
 
-/// Whether the policies of table `c` let the role read every row. Only the constant `true` is known to.
-const ALLOWS_ALL_ROWS: &str = "SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
-    FROM (SELECT polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) AS is_true FROM pg_policy \
-    WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND EXISTS (SELECT FROM unnest(polroles) AS r (id) \
-    WHERE CASE WHEN id = 0 THEN true ELSE pg_has_role(id, 'USAGE') END)) AS p";
+/// An expression for whether row-level security may hide rows of table `c` from this `pg_policy.polcmd`. Only a policy with the
+/// constant `true` is known to allow every row.
+fn may_hide_rows_from(command: char) -> String {
+    format!(
+        "CASE WHEN row_security_active(c.oid) THEN NOT (SELECT \
+         coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
+         FROM (SELECT polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) AS is_true FROM pg_policy \
+         WHERE polrelid = c.oid AND polcmd IN ('{command}', '*') AND EXISTS (SELECT FROM unnest(polroles) AS r (id) \
+         WHERE CASE WHEN id = 0 THEN true ELSE pg_has_role(id, 'USAGE') END)) AS p) END"
+    )
+}
 
 /// What the catalog shows of one table, for the connection's role.
 pub(super) struct Table {
@@ -30,9 +36,12 @@ pub(super) struct Table {
     pub(super) is_unlogged: bool,
     schema: String,
     user: String,
+    unquoted_user: String,
     exists: bool,
     may_use_schema: bool,
-    may_hide_rows: bool,
+    may_hide_rows_from_reads: bool,
+    /// From an UPDATE or a DELETE.
+    may_hide_rows_from_writes: bool,
     granted: Vec<&'static str>,
 }
 
@@ -40,6 +49,20 @@ impl Table {
     fn lacking(&self, role: Role) -> Vec<&'static str> {
         let needed = privileges(role, self.placeholder).iter().copied();
         needed.filter(|privilege| self.exists && !self.granted.contains(privilege)).collect()
+    }
+
+    /// The statement that lets the role reach every row, unless it already does.
+    fn missing_policy(&self, role: Role) -> Option<String> {
+        let Self { name, user, unquoted_user, .. } = self;
+        let needed = privileges(role, self.placeholder);
+        let writes = needed.contains(&"UPDATE");
+        let may_miss_rows = (self.may_hide_rows_from_reads && !needed.is_empty())
+            || (self.may_hide_rows_from_writes && writes);
+        let command = if writes { "ALL" } else { "SELECT" };
+        // Several roles may each need a policy on one table.
+        let policy = quoted(&format!("aftercommit_{}_{unquoted_user}", command.to_lowercase()));
+        may_miss_rows
+            .then(|| format!("CREATE POLICY {policy} ON {name} FOR {command} TO {user} USING (true)"))
     }
 }
 
@@ -56,16 +79,17 @@ fn query_by_name(schema: &str, names: &[impl AsRef<str>]) -> String {
     let names = list(names.iter().map(|name| (DIALECT.text)(name.as_ref())));
     let granted =
         list(READ_WRITE.iter().map(|privilege| format!("has_table_privilege(c.oid, '{privilege}')")));
+    let [selects, updates, deletes] = ['r', 'w', 'd'].map(may_hide_rows_from);
     format!(
         "SELECT quote_ident({schema}), quote_ident(t.name), quote_ident(current_user), c.oid IS NOT NULL, c.relpersistence <> 'p', \
-         has_schema_privilege(n.oid, 'USAGE'), CASE WHEN row_security_active(c.oid) THEN NOT ({ALLOWS_ALL_ROWS}) END, {granted} \
+         has_schema_privilege(n.oid, 'USAGE'), {selects}, {updates} OR {deletes}, current_user::text, {granted} \
          FROM unnest(ARRAY[{names}]) WITH ORDINALITY AS t (name, number) LEFT JOIN pg_namespace AS n ON n.nspname = ({schema})::name \
          LEFT JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = t.name::name ORDER BY t.number"
     )
 }
 
 pub(super) fn decode(placeholders: &[&'static str], rows: &[Row]) -> Vec<Table> {
-    const FIRST_PRIVILEGE: usize = 7;
+    const FIRST_PRIVILEGE: usize = 9;
     let table = |(placeholder, row): (&&'static str, &Row)| {
         let granted = (FIRST_PRIVILEGE..).zip(READ_WRITE).filter(|(column, _)| row.is_true(*column));
         Table {
@@ -76,7 +100,9 @@ pub(super) fn decode(placeholders: &[&'static str], rows: &[Row]) -> Vec<Table> 
             exists: row.is_true(3),
             is_unlogged: row.is_true(4),
             may_use_schema: row.is_true(5),
-            may_hide_rows: row.is_true(6),
+            may_hide_rows_from_reads: row.is_true(6),
+            may_hide_rows_from_writes: row.is_true(7),
+            unquoted_user: row.string(8),
             granted: granted.map(|(_, privilege)| *privilege).collect(),
         }
     };
@@ -116,7 +142,7 @@ pub(super) async fn check(
     let versions = versions.ok_or_else(|| missing_table(&installed.tables.versions))?;
     // Without the version, it is unknown which tables should exist.
     if versions.may_use_schema && versions.lacking(role).is_empty() {
-        refuse_hidden_rows(std::slice::from_ref(versions))?;
+        refuse_hidden_rows(std::slice::from_ref(versions), role)?;
         require_current(read_version(conn, &installed.tables).await.map_err(failed)?)?;
         let missing: Vec<String> =
             tables.iter().filter(|table| !table.exists).map(|table| table.name.clone()).collect();
@@ -125,10 +151,7 @@ pub(super) async fn check(
     if let Some(grant) = grant(&tables, role) {
         return Err(missing_privileges(role, &grant));
     }
-    // A worker checks for hidden rows only where they could cause a message to be handled twice.
-    if role != Role::Worker {
-        refuse_hidden_rows(&tables)?;
-    }
+    refuse_hidden_rows(&tables, role)?;
     Ok(tables)
 }
 
@@ -148,15 +171,13 @@ pub(super) fn grant(tables: &[Table], role: Role) -> Option<String> {
     (!statements.is_empty()).then(|| statements.join("; "))
 }
 
-pub(super) fn refuse_hidden_rows(tables: &[Table]) -> Result<(), StoreError> {
-    let hiding: Vec<&Table> = tables.iter().filter(|table| table.may_hide_rows).collect();
+/// Row-level security hides rows without an error, so a worker would pass a blocked key, and an operator would change nothing.
+pub(super) fn refuse_hidden_rows(tables: &[Table], role: Role) -> Result<(), StoreError> {
+    let hiding: Vec<&Table> = tables.iter().filter(|table| table.missing_policy(role).is_some()).collect();
     if hiding.is_empty() {
         return Ok(());
     }
-    let policy = |Table { name, user, .. }: &&Table| {
-        format!("CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {user} USING (true)")
-    };
-    let policies: Vec<String> = hiding.iter().map(policy).collect();
+    let policies: Vec<String> = hiding.iter().filter_map(|table| table.missing_policy(role)).collect();
     let what = format!(
         "row-level security may hide rows of {} from the role; give it BYPASSRLS, or run {}",
         list(hiding.iter().map(|table| &table.name)),

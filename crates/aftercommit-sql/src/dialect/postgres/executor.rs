@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::admin::Role;
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
@@ -133,7 +134,7 @@ impl Database for PgInbox {
     async fn require_all_rows(&self, table: &'static str) -> Result<(), StoreError> {
         let sql = access::query(&*self.installation().await?, &[table]);
         let rows = self.select("checking row-level security", &sql).await?;
-        access::refuse_hidden_rows(&access::decode(&[table], &rows))
+        access::refuse_hidden_rows(&access::decode(&[table], &rows), Role::Reader)
     }
 
     async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
