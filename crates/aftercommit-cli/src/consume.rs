@@ -123,6 +123,7 @@ async fn try_samples(args: &ConsumeArgs, files: &[ConsumerFile], samples: &Path)
 async fn print_checks(database: &Database, files: &[ConsumerFile]) -> Result<(), CommandError> {
     check_pool(database, files)?;
     for file in files {
+        file.check_relay(database).map_err(|error| file.name_in(error))?;
         let checked = file.describe_check(database).await?;
         output::out(format!("{} is valid: {checked}", file.config.file));
     }

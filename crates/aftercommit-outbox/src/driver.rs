@@ -5,10 +5,20 @@
 //! A store implements [`OutboxStore`](crate::OutboxStore) and [`OutboxAdmin`](crate::OutboxAdmin) with these types. The crate
 //! `aftercommit-conformance` tests it.
 
+use aftercommit_core::ConfigError;
+
 pub use crate::relay::running::WakeHandle;
 pub use crate::store::{
     Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, Place, Token, Unsent, Verdict,
 };
+
+/// Checks a relay's settings as its start does, without a server.
+///
+/// # Errors
+/// [`ConfigError`] for the first setting that is invalid.
+pub fn check_settings<S: crate::OutboxStore>(relay: &crate::Relay<S>) -> Result<(), ConfigError> {
+    relay.settings.check()
+}
 
 /// The record with which relays republish the events that a required consumer may have missed.
 pub mod routes {

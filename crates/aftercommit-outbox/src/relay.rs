@@ -44,7 +44,7 @@ use crate::store::OutboxStore;
 /// ```
 pub struct Relay<S: OutboxStore> {
     store: Arc<S>,
-    settings: Settings,
+    pub(crate) settings: Settings,
     consumers: Vec<Subscription>,
     on_failed: Option<OnFailed>,
     previous_broker: Option<Arc<dyn Broker>>,

@@ -12,12 +12,12 @@ mod start;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, Broker, Secret, Subscription};
+use aftercommit_core::{BoxFuture, Broker, ConfigError, Secret, Subscription};
 use aftercommit_inbox::driver::deployment::Queues;
 use aftercommit_inbox::driver::store::IntoInbox;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 use aftercommit_inbox::{Consumer, Handler, InboxStore, shutdown_signal};
-use aftercommit_outbox::driver::HasOutbox;
+use aftercommit_outbox::driver::{HasOutbox, check_settings};
 use aftercommit_outbox::{Relay, RelayError};
 
 pub use self::error::ServiceError;
@@ -59,6 +59,8 @@ pub(crate) struct Parts<S: InboxStore> {
     pub(crate) previous_broker: Option<Secret>,
     pub(crate) consumers: Vec<Member<S>>,
     pub(crate) relay: Option<StartRelay>,
+    /// The relay starts last, so its settings are checked in advance.
+    invalid_relay_setting: Option<ConfigError>,
     handle: ServiceHandle,
     retry: Retry,
     /// Whether it tests the server that it does not use while it is idle.
@@ -122,6 +124,7 @@ impl<S: InboxStore + Clone> Service<S> {
                 previous_broker: None,
                 consumers: Vec::new(),
                 relay: None,
+                invalid_relay_setting: None,
                 handle: ServiceHandle::new(),
                 retry: Retry::FOR_EVER,
                 has_probes: false,
@@ -171,6 +174,7 @@ impl<S: InboxStore + Clone> Service<S> {
         S: HasOutbox,
     {
         let relay = configure(Relay::new(self.parts.store.outbox()));
+        self.parts.invalid_relay_setting = check_settings(&relay).err();
         self.parts.republishing = relay.published_retention().unwrap_or(Duration::MAX).max(REPUBLISHING_TIME);
         self.parts.relay = Some(Box::new(move |brokers, required, prefix| {
             let mut relay = relay.clone();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use aftercommit::core::Fault;
 use aftercommit::inbox::InboxStore as _;
+use aftercommit::outbox::Relay;
+use aftercommit::outbox::driver::check_settings;
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_statements::{Mapping, Statement, StatementStore as _};
 
@@ -62,6 +64,15 @@ impl ConsumerFile {
         }
         parts.extend(self.config.mirrors.values().map(|mirror| format!("can mirror {}", mirror.table)));
         Ok(parts.join("; "))
+    }
+
+    /// Checks the relay's settings, as a service does before it starts.
+    pub(super) fn check_relay(&self, database: &Database) -> Result<(), CommandError> {
+        let Some(settings) = self.config.relay_settings() else { return Ok(()) };
+        with_store!(database, |store| {
+            let relay = settings.apply(Relay::new(store.outbox()))?;
+            check_settings(&relay).map_err(|error| CommandError::Usage(format!("relay: {error}")))
+        })
     }
 
     /// `--try`.

@@ -64,7 +64,7 @@ impl Settings {
             ("lanes", self.lanes == 0),
             ("batch", self.batch == 0),
             ("in_flight", self.in_flight == 0),
-            ("publish_within", self.publish_timeout.is_zero()),
+            ("the publish timeout", self.publish_timeout.is_zero()),
             ("attempts", self.attempts == 0),
             ("the first delay", self.first_delay.is_zero()),
             ("poll_every", self.poll_every.is_zero()),

@@ -39,6 +39,9 @@ impl<S: InboxStore + Clone> Parts<S> {
             let reason = "it has nothing to run; add a consumer or the relay".to_owned();
             return Err(ConfigError::Invalid { what: "the service", reason }.into());
         }
+        if let Some(error) = self.invalid_relay_setting.take() {
+            return Err(RelayError::Config(error).into());
+        }
         let product = match &self.broker {
             BrokerSource::Url(url) => product_of(url.expose())?.name,
             BrokerSource::Connected(broker) => broker.product(),
