@@ -71,13 +71,13 @@ impl Admin {
     /// [`check`](Self::check).
     ///
     /// # Errors
-    /// None. It returns a `Result` so that programs which apply `?` to it keep compiling.
+    /// As [`StoredFailures::new`].
     pub fn new(
         inbox: impl InboxStore + InboxAdmin,
         outbox: impl OutboxStore + OutboxAdmin,
     ) -> Result<Self, StoreError> {
         Ok(Self {
-            failures: StoredFailures::new(&inbox),
+            failures: StoredFailures::new(&inbox)?,
             failure_admin: inbox.failure_admin(),
             control: inbox.consumer_control(),
             passed: Arc::default(),

@@ -191,7 +191,7 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
     /// Retries each message that waits for a retry, once, and returns their number.
     pub async fn make_retries_due(&self) -> Result<u64, TestError> {
         self.idle().await?;
-        let (failures, query) = (StoredFailures::new(&self.store), Query::default().state(State::Retrying));
+        let (failures, query) = (StoredFailures::new(&self.store)?, Query::default().state(State::Retrying));
         let summary = failures.run(&query, &Bulk::replay(), |_, _, _| {}).await.map_err(Box::new)?;
         self.idle().await.map(|()| summary.replayed)
     }

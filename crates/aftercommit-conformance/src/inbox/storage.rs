@@ -80,7 +80,7 @@ impl<S: InboxStore> TestContext<S> {
             };
             ids.extend(self.dead_letters_of(subscription, count).await?.iter().filter_map(id));
             let all = Query::new(DeadLetterFilter::new()).consumer(subscription.consumer.as_str());
-            StoredFailures::new(&self.database.store().await?)
+            StoredFailures::new(&self.database.store().await?)?
                 .run(&all, &Bulk::replay(), |_, _, _| {})
                 .await?;
         }

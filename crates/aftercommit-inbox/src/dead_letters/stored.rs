@@ -32,7 +32,7 @@ const DEFAULT_LIMIT: usize = 100;
 /// # async fn example(store: impl aftercommit_inbox::InboxStore) -> Result<(), Box<dyn std::error::Error>> {
 /// use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
 ///
-/// let failures = StoredFailures::new(&store);
+/// let failures = StoredFailures::new(&store)?;
 /// let timeouts = Query::new(DeadLetterFilter::new().error("timed out")).consumer("billing");
 /// println!("{}", serde_json::to_string(&failures.list(&timeouts, None).await?)?);
 /// let summary = failures.run(&timeouts, &Bulk::replay(), |_, _, _| {}).await?;
@@ -56,9 +56,11 @@ impl std::fmt::Debug for StoredFailures {
 
 impl StoredFailures {
     /// Creates a handle for all consumers of an inbox.
-    #[must_use]
-    pub fn new(store: &impl InboxStore) -> Self {
-        Self::of(store.failure_admin())
+    ///
+    /// # Errors
+    /// None: every store keeps failures.
+    pub fn new(store: &impl InboxStore) -> Result<Self, StoreError> {
+        Ok(Self::of(store.failure_admin()))
     }
 
     pub(crate) const fn of(store: Arc<dyn FailureAdmin>) -> Self {

@@ -63,7 +63,7 @@ fn by_id(id: &str) -> Query {
 
 /// The history of a dead letter, without its successor.
 async fn history<S: Store>(database: &Database<S>, id: &str) -> Vec<String> {
-    let detail = StoredFailures::new(&database.store).show(&by_id(id)).await.unwrap();
+    let detail = StoredFailures::new(&database.store).unwrap().show(&by_id(id)).await.unwrap();
     let items = detail.into_iter().flat_map(|detail| detail.history).filter(|item| item.successor.is_none());
     let attempt = |number, is_provisional| format!("{number}{}", if is_provisional { "?" } else { "" });
     items
@@ -131,7 +131,7 @@ async fn provisional_dead_letter_blocks_its_key_until_it_is_resolved<S: Store>(d
     for is_deleted_with_sql in [false, true] {
         let it = harness(database, retry().blocking_keys()).await;
         stop(dead_letter(&it, Mode::Single, CALLS).await).await;
-        let failures = StoredFailures::new(&database.store);
+        let failures = StoredFailures::new(&database.store).unwrap();
         let listed = failures.list_in_any_state(&Query::default()).await.unwrap();
         assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry.state)), [State::Dead]);
 
@@ -286,7 +286,7 @@ async fn dead_letter_stays_if_a_deployment_has_changed_its_key<S: Store>(databas
         let kept = database.store.failure_admin().overtaken(&by_id("a-1"), 9).await.unwrap();
         assert_eq!(Vec::from_iter(kept.into_values()), [Objection::MaybeOvertaken]);
         stop(third).await;
-        let failures = StoredFailures::new(&database.store);
+        let failures = StoredFailures::new(&database.store).unwrap();
         failures.run(&by_id("a-1"), &Bulk::discard(), |_, _, _| {}).await.unwrap();
     }
 }

@@ -36,7 +36,7 @@ async fn by_prefix<S: Store>(harness: &Harness<'_, S>, length: usize) -> Consume
 }
 
 async fn replay<S: Store>(database: &Database<S>) {
-    let failures = StoredFailures::new(&database.store);
+    let failures = StoredFailures::new(&database.store).unwrap();
     failures.run(&Query::new(DeadLetterFilter::new()), &Bulk::replay(), |_, _, _| {}).await.unwrap();
 }
 

@@ -73,8 +73,10 @@ async fn only_an_applied_newer_message_overtakes_a_dead_letter<S: Store>(databas
         assert_eq!(overtaken(database, DeadLetterFilter::new()).await, expected, "{mode:?}");
         assert_eq!(overtaken(database, DeadLetterFilter::new().message_id("a-0")).await, expected[..1]);
 
-        let (failures, successor) =
-            (StoredFailures::new(&database.store), Query::new(DeadLetterFilter::new().message_id("b-1")));
+        let (failures, successor) = (
+            StoredFailures::new(&database.store).unwrap(),
+            Query::new(DeadLetterFilter::new().message_id("b-1")),
+        );
         failures.run(&successor, &Bulk::discard(), |_, _, _| {}).await.unwrap();
         assert_eq!(overtaken(database, DeadLetterFilter::new().key("b")).await, ["b-0 maybeOvertaken"]);
     }

@@ -38,7 +38,7 @@ async fn stored_messages_are_found_by_exact_fields_and_listed_newest_first<S: Sq
         (Record::new(&scope, Arc::new(message), letter.message_id.clone()), letter)
     }));
     database.store.failure_admin().import(&scope, &rows).await.unwrap();
-    let failures = StoredFailures::new(&database.store);
+    let failures = StoredFailures::new(&database.store).unwrap();
     let mut query = Query::default();
     (query.newest_first, query.limit) = (true, Some(0));
     let (mut after, mut listed) = (failures.list(&query, None).await.unwrap().next, Vec::new());

@@ -216,7 +216,14 @@ async fn failure_without_an_attempt_records_its_error<S: Store>(database: &Datab
         let mut session = database.store.open().await.unwrap();
         session.failures().store(&scope, &record, None, transition).await.unwrap();
         drop(session);
-        StoredFailures::new(&database.store).list(&query, None).await.unwrap().letters.remove(0).letter
+        StoredFailures::new(&database.store)
+            .unwrap()
+            .list(&query, None)
+            .await
+            .unwrap()
+            .letters
+            .remove(0)
+            .letter
     };
     assert!(store(&uncounted).await.first_failed_at > Some(earlier));
     store(&counted).await;

@@ -47,7 +47,7 @@ fn orders() -> Subscription {
 }
 
 fn failures<S: Store>(database: &Database<S>) -> StoredFailures {
-    StoredFailures::new(&database.store)
+    StoredFailures::new(&database.store).unwrap()
 }
 
 async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Summary {

@@ -95,7 +95,7 @@ pub(super) async fn fill(store: &PgInbox, rows: i32) -> Result<()> {
 
 /// The median duration in milliseconds.
 async fn time(store: &PgInbox, query: &Query, expected: usize) -> Result<f64> {
-    let (failures, end, mut samples) = (StoredFailures::new(store), Instant::now() + SAMPLE, Vec::new());
+    let (failures, end, mut samples) = (StoredFailures::new(store)?, Instant::now() + SAMPLE, Vec::new());
     while Instant::now() < end {
         let began = Instant::now();
         let found = match query.message_id {

@@ -132,7 +132,7 @@ async fn fail_and_replay(
     });
     fixture.fill(messages).await?;
     fixture.settle().await?;
-    let (failures, prefetch) = (StoredFailures::new(&store), subscription.prefetch.unwrap_or_default());
+    let (failures, prefetch) = (StoredFailures::new(&store)?, subscription.prefetch.unwrap_or_default());
     let consumer =
         app::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &failed).await?;
     failed.finished().await?;

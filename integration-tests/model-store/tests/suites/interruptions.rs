@@ -80,7 +80,8 @@ async fn dead_letter_is_not_reported_if_its_row_is_gone(database: &Database, sto
     let running = consumer.start(broker, subscription).await.unwrap();
     sleep(SECOND * 45).await;
     let retries = Query::default().state(State::Retrying);
-    let summary = StoredFailures::new(store).run(&retries, &Bulk::discard(), |_, _, _| {}).await.unwrap();
+    let summary =
+        StoredFailures::new(store).unwrap().run(&retries, &Bulk::discard(), |_, _, _| {}).await.unwrap();
     sleep(SECOND * 10).await;
     let dead_letters = (reported.load(Ordering::Relaxed), running.counts().get(Outcome::DeadLettered));
     assert_eq!((summary.discarded, dead_letters), (1, (0, 0)));
@@ -224,7 +225,7 @@ async fn last_failing_message_ends_although_others_have_opened_the_breaker(
     assert!(!running.health().is_ready());
     for id in OTHERS {
         let retry = Query::new(DeadLetterFilter::new().message_id(id)).state(State::Retrying);
-        StoredFailures::new(store).run(&retry, &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        StoredFailures::new(store).unwrap().run(&retry, &Bulk::discard(), |_, _, _| {}).await.unwrap();
     }
     sleep(SECOND * 700).await;
     assert_eq!((running.counts().get(Outcome::DeadLettered), running.health().is_ready()), (1, true));

@@ -59,7 +59,7 @@ async fn open_breaker_is_reported_while_another_instance_has_the_failing_message
     failures.lease(&scope, &request).await.unwrap();
     for state in [State::Waiting, State::Retrying] {
         let rows = Query::default().state(state);
-        StoredFailures::new(store).run(&rows, &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        StoredFailures::new(store).unwrap().run(&rows, &Bulk::discard(), |_, _, _| {}).await.unwrap();
     }
     sleep(SECOND * 25).await;
     assert!(running.health().is_ready(), "nothing is failing any more");

@@ -237,7 +237,8 @@ async fn commits_alone(application: Application, id: String) -> Result<(), Failu
 }
 
 async fn dead_letter_errors(store: &ModelStore) -> Vec<String> {
-    let page = StoredFailures::new(store).list(&Query::default().state(State::Dead), None).await.unwrap();
+    let page =
+        StoredFailures::new(store).unwrap().list(&Query::default().state(State::Dead), None).await.unwrap();
     page.letters.into_iter().map(|entry| entry.letter.error.unwrap()).collect()
 }
 

@@ -68,7 +68,7 @@ async fn run(
     };
     // A fault may interrupt the command. A later one continues its work.
     let _incomplete = match storage {
-        Storage::Database => StoredFailures::new(&store).run(&Query::new(filter), bulk, progress).await,
+        Storage::Database => StoredFailures::new(&store)?.run(&Query::new(filter), bulk, progress).await,
         Storage::Broker => {
             let subscription = Settings { storage, ..world.scenario.settings }.subscription()?;
             DeadLetters::new(Arc::new(world.servers.broker.clone()), subscription)

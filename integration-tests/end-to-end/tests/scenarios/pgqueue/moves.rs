@@ -83,7 +83,11 @@ async fn move_to(new: &str) {
     let overtaken = shop.store.failure_admin().overtaken(&Query::default(), 9).await.unwrap();
     assert!(overtaken.is_empty(), "the dead letter has blocked its key throughout: {overtaken:?}");
     shop.run("DELETE FROM broken").await;
-    StoredFailures::new(&shop.store).run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+    StoredFailures::new(&shop.store)
+        .unwrap()
+        .run(&Query::default(), &Bulk::replay(), |_, _, _| {})
+        .await
+        .unwrap();
     shop.expect_each_event_once_in_order().await;
     last.stop().await;
 }

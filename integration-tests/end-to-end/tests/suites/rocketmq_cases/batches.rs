@@ -157,7 +157,7 @@ impl Batches {
             let letters = DeadLetters::new(Arc::clone(&self.broker), self.subscription.clone());
             letters.inbox(self.database.inbox()).run(&filter, &bulk, |_, _, _| {}).await?
         } else {
-            StoredFailures::new(&self.database.inbox()).run(&Query::new(filter), &bulk, |_, _, _| {}).await?
+            StoredFailures::new(&self.database.inbox())?.run(&Query::new(filter), &bulk, |_, _, _| {}).await?
         };
         assert_eq!(summary.replayed, dead);
         until_true("the replayed members", TIMEOUT, || self.count("applied") >= members).await;
