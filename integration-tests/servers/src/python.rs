@@ -12,11 +12,6 @@ const VERSION: &str = include_str!("../../../.python-version").trim_ascii();
 
 const CLIENTS: &str = include_str!("../../foreign/requirements.txt");
 
-/// Like [`with_clients`], for `confluent_kafka`.
-pub fn with_confluent_kafka() -> Result<PathBuf> {
-    with_clients()
-}
-
 /// A Python interpreter that has the clients of `integration-tests/foreign/requirements.txt`.
 ///
 /// # Errors

@@ -60,7 +60,7 @@ impl Replay {
         let (home, database) = (Home::new(), database(&String::from_iter(captures.iter().map(create))));
         let prefix = format!("{}.", database.name());
 
-        let mut python = Command::new(test_servers::python::with_confluent_kafka().unwrap());
+        let mut python = Command::new(test_servers::python::with_clients().unwrap());
         python.args([&format!("{FOLDER}/replay.py"), &node::address(), &prefix]).args(names);
         assert!(python.status().unwrap().success());
 
