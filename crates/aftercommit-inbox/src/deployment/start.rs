@@ -81,7 +81,7 @@ impl Startup {
         // A late instance must not restore the record that another has retired.
         let Some(before) = before.filter(|_| !subscription.is_draining) else { return Ok(()) };
         let former_ids = details.settings.former_ids.as_ref().map(describe_ids);
-        let mut now = started(before, broker, subscription, details);
+        let mut now = started(before, broker, subscription, &details);
         let same_inbox = records.iter().filter(|record| record.consumer == now.consumer && record.has_run());
         let sources = Vec::from_iter(same_inbox.chain([before]).map(Deployment::describe_source));
         now.consumer_sources.extend(sources);
@@ -137,7 +137,7 @@ fn started(
     before: &Deployment,
     broker: &dyn Broker,
     subscription: &Subscription,
-    details: Details<'_>,
+    details: &Details<'_>,
 ) -> Deployment {
     let mut now = Deployment {
         stage: Stage::Started,
