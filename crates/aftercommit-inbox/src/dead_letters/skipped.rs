@@ -28,8 +28,8 @@ pub(super) struct Skipped {
     by_rank: BTreeMap<u64, Entry>,
     bytes: usize,
     has_moved: bool,
-    /// A copy has failed or was cancelled, so the offset may not advance, and further copies would be duplicates.
-    is_stuck: bool,
+    /// A copy or an acknowledgement has failed or was cancelled, so the offset may not advance, and further copies would be duplicates.
+    pub(super) is_stuck: bool,
     /// The highest arrival number of a removed dead letter.
     pub(super) last_removed: u64,
 }

@@ -171,11 +171,11 @@ impl Taking {
             self.reader.settled();
             acks.push(settle(delivery, evidence));
         }
-        join_all(acks)
-            .await
-            .into_iter()
-            .map(|acked| acked.map(drop).map_err(DeadLetterError::NotSettled))
-            .collect()
+        let acks = join_all(acks).await;
+        if let Some(skipped) = &mut self.skipped {
+            skipped.is_stuck |= acks.iter().any(Result::is_err);
+        }
+        acks.into_iter().map(|acked| acked.map(drop).map_err(DeadLetterError::NotSettled)).collect()
     }
 }
 

@@ -32,20 +32,15 @@ async fn replay(broker: Arc<dyn Broker>) {
     DeadLetters::new(broker, subscription()).run(&poison(), &one_at_a_time(), |_, _, _| {}).await.unwrap();
 }
 
-/// Replays in a process that dies at the script's crash, or at the first dead letter that fails.
+/// Replays in a process that dies at the script's crash, or after the run.
 async fn replay_until_fault(process: MemoryBroker, wrap: Wrapper, script: &Script) {
     let faulty = FaultyBroker::new(wrap(process.clone()), script.clone());
     let dead_letters = DeadLetters::new(Arc::new(faulty), subscription());
     let filter = poison();
     let bulk = one_at_a_time();
-    let die_on_failure = |_: &_, outcome: Outcome, _: &_| {
-        if !matches!(outcome, Outcome::Replayed) {
-            process.abandon();
-        }
-    };
     tokio::select! {
         // The last responses arrive after all the work is done.
-        _ = dead_letters.run(&filter, &bulk, die_on_failure) => {}
+        _ = dead_letters.run(&filter, &bulk, |_, _, _| {}) => {}
         _ = script.crashed() => {}
     }
     process.abandon();
