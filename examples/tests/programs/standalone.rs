@@ -117,13 +117,13 @@ fn driver_pages_append_and_schedule_in_their_transaction() {
 }
 
 #[test]
-fn query_macros_use_chrono_and_with_the_released_feature_time() {
+fn query_macros_use_the_time_library_that_the_application_enables() {
     let (mut project, database) =
         (StandaloneProject::new("reference/features.md", "orders-chrono"), Database::new());
     std::fs::write(project.folder.path().join(".env"), format!("DATABASE_URL={}", database.url())).unwrap();
     assert!(project.build().env("DATABASE_URL", database.url()).status().unwrap().success());
 
-    project.manifest = project.manifest.replace("sqlx-postgres", "postgres").replace("\"chrono\", ", "");
+    project.manifest = project.manifest.replace("\"chrono\", ", "\"time\", ");
     project.code = project
         .code
         .replace("chrono::{DateTime, Utc}", "time::OffsetDateTime")
