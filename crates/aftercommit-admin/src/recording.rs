@@ -156,7 +156,8 @@ impl Recording {
     }
 
     fn progress(&self, status: Status, error: Option<String>) -> Progress {
-        let (counts, mut progress) = (self.counts.lock(), Progress::default());
+        let counts = self.counts.lock();
+        let mut progress = Progress::default();
         (progress.status, progress.changed, progress.kept) =
             (status, counts.changed, counts.kept.values().sum());
         let reasons = counts.kept.iter().map(|(reason, count)| format!("{count} {reason}"));

@@ -4,6 +4,7 @@
 //! **This module is exempt from semver:** any release may change it.
 
 pub use crate::chain::chain;
+pub use crate::choice::Choice;
 pub use crate::dead_letter::{Detail, Diagnostics};
 pub use crate::delivery::DeliveryId;
 pub use crate::progress::Progress;
@@ -111,13 +112,11 @@ pub mod progress {
     pub use crate::progress::Position;
 }
 
-pub mod query;
-
 /// Range checks and URL parsing shared by the broker crates.
 pub mod settings {
     pub use crate::settings::{
-        ENCODING_ADVICE, at_most, between, decoded, hosts, millis, number, query_pairs, split_url,
-        unknown_key, url_per_host,
+        ENCODING_ADVICE, at_most, between, choice, decoded, flag, hosts, invalid, millis, number,
+        query_pairs, split_url, unknown_key, url_per_host,
     };
 }
 

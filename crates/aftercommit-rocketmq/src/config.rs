@@ -7,8 +7,7 @@ mod url;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use aftercommit_core::driver::query::invalid;
-use aftercommit_core::driver::settings::{self, between};
+use aftercommit_core::driver::settings::{self, between, invalid};
 use aftercommit_core::{ConfigError, Secret};
 
 use crate::name::resource_name;

@@ -188,7 +188,8 @@ fn on_postgres_values_are_exact_and_invalid_ones_are_named() {
 #[cfg(feature = "postgres")]
 #[test]
 fn on_postgres_check_plans_each_statement() {
-    let (home, database) = (Home::new(), crate::database::Database::new());
+    let home = Home::new();
+    let database = crate::database::Database::new();
     query(
         &database.url(),
         "CREATE TABLE stock (sku text, n int); CREATE PROCEDURE sell(text, int) LANGUAGE sql AS ''",

@@ -62,7 +62,8 @@ fn migrate_creates_the_tables_in_a_postgres_schema_once() {
 #[cfg(feature = "postgres")]
 #[test]
 fn printed_sql_leaves_migrate_nothing_to_do_until_the_versions_are_truncated() {
-    let (home, database) = (Home::new(), crate::database::Database::new());
+    let home = Home::new();
+    let database = crate::database::Database::new();
     let migrate = |flag: &str, value: &str| {
         home.run(&["migrate", flag, value, "--schema", "Shop", "--table-prefix", "a_"]).expect(0).out
     };

@@ -106,7 +106,8 @@ fn commands_work_on_sqlite() {
 #[cfg(feature = "postgres")]
 #[test]
 fn commands_work_on_postgres() {
-    let (home, database) = (Home::new(), crate::database::Database::new());
+    let home = Home::new();
+    let database = crate::database::Database::new();
     let url = database.url();
     let options = ["--database", &*url, "--schema", "shop"];
     home.run_line("outbox list", &options).expect_prints(3, &["--schema NAME"]);

@@ -53,7 +53,8 @@ async fn produce(url: &str, batches: std::ops::Range<u32>) {
 fn consumers_relays_and_commands_share_two_pooled_connections() {
     let (home, node) = (Home::new(), Node::start(NodeOptions::default()).unwrap());
     let pooler = Pooler::start(&node, 2).unwrap();
-    let (plain, queue) = (pooler.url(), home.url("sqlqueue", "queue.db"));
+    let plain = pooler.url();
+    let queue = home.url("sqlqueue", "queue.db");
     let url = format!("{plain}?pgbouncer=true");
     let run = |line: &str| home.run_line(line, &["--database", &plain]).expect(0);
     let count = |table: &str| {

@@ -40,7 +40,8 @@ fn inapplicable_option_or_invalid_value_is_a_usage_error() {
 #[test]
 fn relay_accepts_fsync_off_only_with_its_flag() {
     let (home, node) = (Home::new(), Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap());
-    let (url, queue) = (node.url(), home.url("sqlqueue", "queue.db"));
+    let url = node.url();
+    let queue = home.url("sqlqueue", "queue.db");
     declare(&queue, &Subscription::new("billing", "orders").unwrap());
     home.run(&["migrate", "--database", &url]).expect_stderr(0, "fsync");
     node.sql("INSERT INTO outbox_events (destination, routing_key, payload) VALUES ('', 'orders', '{}')")

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aftercommit_core::driver::query::choice;
-use aftercommit_core::driver::settings::{millis, number};
+use aftercommit_core::driver::settings::{choice, millis, number};
 use aftercommit_core::{ConfigError, Secret};
 use rdkafka::ClientConfig;
 

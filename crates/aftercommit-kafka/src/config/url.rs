@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use aftercommit_core::driver::query::{choice, flag};
-use aftercommit_core::driver::settings::{self, millis, number};
+use aftercommit_core::driver::settings::{self, choice, flag, millis, number};
 use aftercommit_core::{ConfigError, Secret};
 
 use super::properties::{is_fixed, setter, setting};

@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::driver::query::{choice, flag};
-use aftercommit_core::driver::settings::{self, millis, number, unknown_key};
+use aftercommit_core::driver::settings::{self, choice, flag, millis, number, unknown_key};
 use url::Url;
 
 use super::namespace::is_part;

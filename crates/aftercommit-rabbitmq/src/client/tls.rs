@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::driver::query::invalid;
+use aftercommit_core::driver::settings::invalid;
 use aftercommit_core::driver::tls::provider;
 use rustls_connector::rustls::ClientConfig;
 use rustls_connector::rustls::pki_types::pem::PemObject;

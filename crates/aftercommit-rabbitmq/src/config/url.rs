@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::driver::query::{choice, flag, invalid};
-use aftercommit_core::driver::settings::{ENCODING_ADVICE, millis, number, unknown_key, url_per_host};
+use aftercommit_core::driver::settings::{
+    ENCODING_ADVICE, choice, flag, invalid, millis, number, unknown_key, url_per_host,
+};
 use percent_encoding::percent_decode_str;
 use url::Url;
 

@@ -1,8 +1,7 @@
 //! Parses URLs into a [`Config`]. Errors never repeat the input, which may contain a secret key.
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::driver::query::{self, choice, invalid};
-use aftercommit_core::driver::settings::{self, millis, number};
+use aftercommit_core::driver::settings::{self, choice, invalid, millis, number};
 
 use super::{Config, IdFrom};
 
@@ -36,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
 }
 
 fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
-    let flag = |what| query::flag(what, value);
+    let flag = |what| settings::flag(what, value);
     match name {
         "nameserver" => config.with_nameserver(value),
         "cluster" => config.with_cluster(value),

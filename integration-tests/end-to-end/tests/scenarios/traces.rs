@@ -146,7 +146,8 @@ async fn in_lease_mode() {
 
 #[tokio::test]
 async fn batch_span_links_to_each_message() {
-    let (collector, fixture) = (Collector::install(), Fixture::open(memory()).await);
+    let collector = Collector::install();
+    let fixture = Fixture::open(memory()).await;
     fixture.checkout("order-1").await;
     fixture.checkout("order-2").await;
     let handler = batch_fn(|_: &mut SqliteConnection, all| {

@@ -46,7 +46,8 @@ struct BrokenSandbox<S: OutboxStore> {
 forward! {
     [impl<S: OutboxStore> OutboxSandbox<BrokenOutbox<S>> for BrokenSandbox<S>] {
         async fn store(&self) -> Result<BrokenOutbox<S>, BoxError> {
-            let (sandbox, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
+            let sandbox = Arc::clone(&self.inner);
+            let shared = Arc::clone(&self.shared);
             Ok(BrokenOutbox {
                 inner: self.inner.store().await?,
                 broken: self.broken,

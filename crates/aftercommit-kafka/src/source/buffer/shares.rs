@@ -31,7 +31,8 @@ impl DeliveryBuffer {
     pub(crate) fn shares(&self) -> Shares<'_> {
         let (holders, total) = (BTreeMap::new(), Usage::default());
         let mut shares = Shares { buffer: self, holders, total, max_bytes: 0, is_stalled: false };
-        let (now, mut state) = (Instant::now(), self.state.lock());
+        let now = Instant::now();
+        let mut state = self.state.lock();
         for (partition, tracked) in state.partitions.iter().filter(|(_, tracked)| tracked.usage().slots > 0) {
             shares.add(*partition, tracked.usage());
             shares.is_stalled |= tracked.has_stalled_key(now);

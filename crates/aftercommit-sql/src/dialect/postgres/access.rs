@@ -173,11 +173,11 @@ pub(super) fn grant(tables: &[Table], role: Role) -> Option<String> {
 
 /// Row-level security hides rows without an error, so a worker would pass a blocked key, and an operator would change nothing.
 pub(super) fn refuse_hidden_rows(tables: &[Table], role: Role) -> Result<(), StoreError> {
-    let hiding: Vec<&Table> = tables.iter().filter(|table| table.missing_policy(role).is_some()).collect();
+    let (hiding, policies): (Vec<&Table>, Vec<String>) =
+        tables.iter().filter_map(|table| Some((table, table.missing_policy(role)?))).unzip();
     if hiding.is_empty() {
         return Ok(());
     }
-    let policies: Vec<String> = hiding.iter().filter_map(|table| table.missing_policy(role)).collect();
     let what = format!(
         "row-level security may hide rows of {} from the role; give it BYPASSRLS, or run {}",
         list(hiding.iter().map(|table| &table.name)),
