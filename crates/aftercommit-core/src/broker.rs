@@ -295,10 +295,15 @@ pub struct Finding {
     pub place: String,
     /// The problem and its effect on messages.
     pub what: String,
+    /// The name by which a subscription can [accept](Subscription::allow_unsafe_setting) it.
+    pub setting: Option<&'static str>,
     fix: String,
 }
 
 impl Finding {
+    /// A source whose unread messages expire sooner than this [drops messages](Self::drops_messages).
+    pub const MIN_EXPIRY: Duration = Duration::from_hours(24);
+
     /// Creates a finding with [`Severity::Refuse`].
     #[must_use]
     pub fn refuse(place: impl Into<String>, what: impl Into<String>, fix: impl Into<String>) -> Self {
@@ -329,6 +334,28 @@ impl Finding {
         Self { concern: Concern::Unchecked, ..Self::warn(place, what, fix) }
     }
 
+    /// Creates the finding for a source's setting that drops unread messages. It refuses the start, and is only a
+    /// [risk](Self::risk) if the subscription [accepts](Subscription::allow_unsafe_setting) `setting`.
+    #[must_use]
+    pub fn drops_messages(
+        subscription: &Subscription,
+        setting: &'static str,
+        place: impl Into<String>,
+        what: impl Into<String>,
+        fix: impl std::fmt::Display,
+    ) -> Self {
+        let finding = if subscription.allowed_settings.contains(setting) {
+            Self::risk(place, what, format!("{setting} is accepted by the consumer; otherwise {fix}"))
+        } else {
+            let accept = format!(
+                "accept the loss with Subscription::allow_unsafe_setting({setting:?}), or with \
+                 allow_unsafe_settings = [{setting:?}] in a config file"
+            );
+            Self::refuse(place, what, format!("{fix}, or {accept}"))
+        };
+        Self { setting: Some(setting), ..finding }
+    }
+
     /// Returns the suggested fix.
     #[must_use]
     pub fn fix(&self) -> &str {
@@ -341,7 +368,7 @@ impl Finding {
     }
 
     const fn new(severity: Severity, concern: Concern, place: String, what: String, fix: String) -> Self {
-        Self { severity, concern, place, what, fix }
+        Self { severity, concern, place, what, setting: None, fix }
     }
 
     /// Refuses an [inbox retention](Subscription::inbox_retention) that downtime alone can defeat.

@@ -27,6 +27,7 @@ mod broker;
 mod budget;
 mod capabilities;
 mod chain;
+mod choice;
 mod cloud_events;
 mod config_error;
 mod converter;
@@ -84,7 +85,7 @@ pub use retry::RetryPolicy;
 pub use secret::Secret;
 pub use source::{Backlog, Source, SourceError};
 pub use source_state::SourceState;
-pub use subscription::{Binding, ConfigError, FailureStorage, Subscription};
+pub use subscription::{Binding, ConfigError, FailureStorage, KeyOrder, Subscription};
 pub use target::BrokerIdentity;
 pub use wrapper::BrokerWrapper;
 

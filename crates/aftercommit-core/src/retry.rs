@@ -19,17 +19,24 @@ pub enum Next {
 /// Failures are counted in the database per (consumer, message id), so restarts, other instances and forged headers do
 /// not affect the count.
 ///
-/// For a short delay the message is held in the client and occupies a prefetch slot. For a longer one it waits in a
-/// **retry tier**: a queue or topic that belongs to this consumer and leads back to it. Tiers are declared and checked
-/// with the subscription. With [failures in the database](crate::Subscription::failures_in_database), every retry waits there.
+/// By default, a retry waits in the database. With [failures at the broker](crate::Subscription::failures_at_broker), the message
+/// is held in the client for a short delay, and occupies a prefetch slot. For a longer one it waits in a **retry tier**: a queue
+/// or topic that belongs to this consumer and leads back to it. Tiers are declared and checked with the subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
     delays: Vec<Duration>,
     class_delays: Vec<(FailureClass, Vec<Duration>)>,
     max_held: Duration,
     starts: u32,
-    blocks_keys: bool,
-    dead_letters_block: bool,
+    pub(crate) blocking: Blocking,
+}
+
+/// What the later messages of a failed message's key wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Blocking {
+    Nothing,
+    Retries,
+    DeadLetters,
 }
 
 /// The default for [`RetryPolicy::with_max_local_delay`].
@@ -88,14 +95,17 @@ impl RetryPolicy {
         Ok(self)
     }
 
-    /// Preserves key order across retries.
+    /// Preserves key order across retries, but not across dead letters. A policy that states no blocking
+    /// gets that of its subscription's [order](crate::KeyOrder).
     ///
     /// While a message waits for a retry, all later messages with its key wait until it is applied or dead-lettered. With
     /// [failures in the database](crate::Subscription::failures_in_database), any number can wait there. Otherwise they are held in
     /// the client, and stop other keys once they fill the prefetch.
     #[must_use]
     pub const fn blocking_keys(mut self) -> Self {
-        self.blocks_keys = true;
+        if !self.blocks_keys() {
+            self.blocking = Blocking::Retries;
+        }
         self
     }
 
@@ -103,14 +113,14 @@ impl RetryPolicy {
     /// discards that. It needs [failures in the database](crate::Subscription::failures_in_database).
     #[must_use]
     pub const fn blocking_dead_letters(mut self) -> Self {
-        self.dead_letters_block = true;
-        self.blocking_keys()
+        self.blocking = Blocking::DeadLetters;
+        self
     }
 
     /// Returns `true` if [`blocking_dead_letters`](Self::blocking_dead_letters) is set.
     #[must_use]
     pub const fn dead_letters_block(&self) -> bool {
-        self.dead_letters_block
+        matches!(self.blocking, Blocking::DeadLetters)
     }
 
     /// Returns what follows failure number `failures` (from 1), which has the given class.
@@ -140,13 +150,13 @@ impl RetryPolicy {
     /// Returns `true` if this delay uses a retry tier instead of being held in the client.
     #[must_use]
     pub fn is_tier(&self, delay: Duration) -> bool {
-        !self.blocks_keys && delay > self.max_held
+        !self.blocks_keys() && delay > self.max_held
     }
 
     /// Returns `true` if [`blocking_keys`](Self::blocking_keys) is set.
     #[must_use]
     pub const fn blocks_keys(&self) -> bool {
-        self.blocks_keys
+        !matches!(self.blocking, Blocking::Nothing)
     }
 
     /// Returns the limit set by [`with_crash_limit`](Self::with_crash_limit).
@@ -193,8 +203,7 @@ impl Default for RetryPolicy {
             class_delays: Vec::new(),
             max_held: DEFAULT_MAX_HELD,
             starts: DEFAULT_MAX_STARTS,
-            blocks_keys: false,
-            dead_letters_block: false,
+            blocking: Blocking::Nothing,
         }
     }
 }

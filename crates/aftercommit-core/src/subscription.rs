@@ -1,11 +1,12 @@
 //! A consumer's subscription, and configuration errors.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use crate::config_error::ConfigError;
 use crate::event_type::EventType;
 use crate::identity::ConsumerName;
-use crate::retry::RetryPolicy;
+use crate::retry::{Blocking, RetryPolicy};
 use crate::target::prefixed;
 
 /// A binding from an exchange to the source, for brokers that route messages.
@@ -32,11 +33,23 @@ impl Binding {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FailureStorage {
-    /// In retry tiers and a dead-letter queue at the broker.
-    #[default]
+    /// In retry tiers and a dead-letter queue at the broker; see [`Subscription::failures_at_broker`].
     Broker,
     /// In the inbox's database; see [`Subscription::failures_in_database`].
+    #[default]
     Database,
+}
+
+/// Which messages of a subscription keep their order across instances, retries and dead letters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyOrder {
+    /// None; see [`Subscription::unordered`].
+    Unordered,
+    /// Those of each key; see [`Subscription::ordered_by_key`].
+    #[default]
+    ByKey,
+    /// Those of each key, and those without a key; see [`Subscription::ordered`].
+    WithKeyless,
 }
 
 /// One consumer's subscription to one source.
@@ -66,9 +79,11 @@ pub struct Subscription {
     pub is_new_consumer: bool,
     /// Whether the consumer orders messages that have no key, so that those too can wait for each other. The consumer sets it.
     pub orders_keyless: bool,
-    /// Whether each key's order must hold across instances; see [`ordered`](Self::ordered). A broker then declares and opens the
-    /// source in its ordered mode, and [`Broker::check`](crate::Broker::check) reports what that lacks.
+    /// Whether each key's [order](Self::order) must hold across instances. A broker then declares and opens the source in its
+    /// ordered mode, and [`Broker::check`](crate::Broker::check) reports what that lacks.
     pub requires_order: bool,
+    /// See [`allow_unsafe_setting`](Self::allow_unsafe_setting).
+    pub allowed_settings: BTreeSet<String>,
     /// See [`start_at_new_messages`](Self::start_at_new_messages).
     pub starts_at_new_messages: bool,
     /// See [`confirm_new_consumer`](Self::confirm_new_consumer).
@@ -77,6 +92,10 @@ pub struct Subscription {
     pub migrates_broker: bool,
     /// Whether its consumer is leaving this source for another broker, and so records no deployment on it. The move sets it.
     pub is_draining: bool,
+    stated_order: Option<KeyOrder>,
+    states_failures: bool,
+    /// That of the policy as it was given, before the order added to it.
+    stated_blocking: Blocking,
     /// Set by a rename.
     new_name: Option<ConsumerName>,
     /// Whether [`topic`](Self::topic) has named the queue after the consumer.
@@ -85,7 +104,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Creates a subscription with the default retry policy.
+    /// Creates a subscription that is [ordered by key](Self::ordered_by_key), has the default retry policy, and keeps its
+    /// [failures in the database](Self::failures_in_database).
     ///
     /// # Errors
     /// [`ConfigError`] if `consumer` is not a valid [`ConsumerName`] or `source` is empty.
@@ -100,17 +120,21 @@ impl Subscription {
             source,
             prefetch: None,
             bindings: Vec::new(),
-            retry: RetryPolicy::default(),
-            failures: FailureStorage::Broker,
+            retry: RetryPolicy::default().blocking_dead_letters(),
+            failures: FailureStorage::Database,
             inbox_retention: None,
             memory_budget: None,
             is_new_consumer: false,
             orders_keyless: false,
-            requires_order: false,
+            requires_order: true,
+            allowed_settings: BTreeSet::new(),
             starts_at_new_messages: false,
             is_confirmed_new: false,
             migrates_broker: true,
             is_draining: false,
+            stated_order: None,
+            states_failures: false,
+            stated_blocking: Blocking::Nothing,
             new_name: None,
             is_topic: false,
             has_topic_prefix: false,
@@ -201,16 +225,77 @@ impl Subscription {
         self
     }
 
-    /// Handles each key's messages in order, across instances, retries and dead letters.
+    /// Handles each key's messages in order, across instances, retries and dead letters. This is the default, so only a consumer
+    /// that has run [unordered](Self::unordered) needs the call.
     ///
-    /// It selects the broker's ordered mode, [failures in the database](Self::failures_in_database) and
-    /// [blocking dead letters](RetryPolicy::blocking_dead_letters). The messages without a key of one queue or partition count as one
-    /// key. If the source cannot keep the order, the consumer refuses to start and names what it lacks.
+    /// It selects the broker's ordered mode. A failed message blocks its key until it succeeds, or until its dead letter is replayed
+    /// or discarded. Messages without a key run in any order and block nothing. If the source cannot keep the order, the consumer
+    /// refuses to start and names what it lacks.
     #[must_use]
-    pub fn ordered(mut self) -> Self {
-        self.requires_order = true;
-        self.retry = self.retry.blocking_dead_letters();
-        self.failures_in_database()
+    pub fn ordered_by_key(self) -> Self {
+        self.with_order(KeyOrder::ByKey)
+    }
+
+    /// Like [`ordered_by_key`](Self::ordered_by_key), and the messages without a key of one queue or partition count as one key.
+    /// They then run one at a time, and one failure blocks them all.
+    #[must_use]
+    pub fn ordered(self) -> Self {
+        self.with_order(KeyOrder::WithKeyless)
+    }
+
+    /// Lets the instances compete for messages, so that all of them are active on any broker. Messages of one key can then run
+    /// concurrently, and overtake a failed one unless the [retry policy](RetryPolicy::blocking_keys) blocks keys.
+    #[must_use]
+    pub fn unordered(self) -> Self {
+        self.with_order(KeyOrder::Unordered)
+    }
+
+    /// States the order as a value.
+    #[must_use]
+    pub fn with_order(mut self, order: KeyOrder) -> Self {
+        self.stated_order = Some(order);
+        self.apply_order()
+    }
+
+    /// Returns the order that it states. Otherwise, it is ordered by key unless its failures are at the broker.
+    #[must_use]
+    pub const fn order(&self) -> KeyOrder {
+        match self.stated_order {
+            Some(order) => order,
+            None if self.has_failures_at_broker() => KeyOrder::Unordered,
+            None => KeyOrder::ByKey,
+        }
+    }
+
+    /// Whether its order was chosen, and is no default.
+    #[must_use]
+    pub const fn states_order(&self) -> bool {
+        self.stated_order.is_some() || self.has_failures_at_broker()
+    }
+
+    /// Whether the place of its failures was chosen, and is no default. A stated order of keys needs the database.
+    #[must_use]
+    pub const fn states_failures(&self) -> bool {
+        self.states_failures || matches!(self.stated_order, Some(KeyOrder::ByKey | KeyOrder::WithKeyless))
+    }
+
+    /// Sets the fields that follow from the order.
+    fn apply_order(mut self) -> Self {
+        let order = self.order();
+        self.requires_order = order != KeyOrder::Unordered;
+        self.retry.blocking = match (order, self.stated_blocking) {
+            (KeyOrder::WithKeyless, _) | (KeyOrder::ByKey, Blocking::Nothing) => Blocking::DeadLetters,
+            (_, stated) => stated,
+        };
+        self
+    }
+
+    /// Accepts a setting of the source that drops unread messages, such as a length limit, by the name that the refusal gives. The
+    /// setting is then only logged, and the others are still checked.
+    #[must_use]
+    pub fn allow_unsafe_setting(mut self, name: impl Into<String>) -> Self {
+        self.allowed_settings.insert(name.into());
+        self
     }
 
     /// Sets the maximum number of unsettled deliveries.
@@ -228,26 +313,42 @@ impl Subscription {
     /// Sets the retry policy. Default: retries after 30 s, 5 min and 30 min.
     #[must_use]
     pub fn with_retry(mut self, policy: RetryPolicy) -> Self {
-        self.retry = if self.requires_order { policy.blocking_dead_letters() } else { policy };
-        self
+        self.stated_blocking = policy.blocking;
+        self.retry = policy;
+        self.apply_order()
     }
 
-    /// Keeps retries and dead letters in the inbox's database instead of at the broker.
+    /// Keeps retries and dead letters in the inbox's database. This is the default, so only a consumer that has kept them at the
+    /// broker needs the call.
     ///
     /// A failed message is acknowledged once its row has committed, so it occupies no prefetch slot, and the consumer needs only
     /// read access to its source.
+    #[must_use]
+    pub fn failures_in_database(self) -> Self {
+        self.with_failures(FailureStorage::Database)
+    }
+
+    /// Keeps retries in retry tiers, and dead letters in a queue or topic, at the broker. Those cannot block a key, so the
+    /// subscription is then [unordered](Self::unordered).
     ///
     /// ```
-    /// use aftercommit_core::{RetryPolicy, Subscription};
+    /// use aftercommit_core::{KeyOrder, Subscription};
     ///
-    /// let in_order = RetryPolicy::default().blocking_keys();
-    /// let orders = Subscription::new("billing", "orders")?.failures_in_database().with_retry(in_order);
+    /// let orders = Subscription::new("billing", "orders")?.failures_at_broker();
+    /// assert_eq!(orders.order(), KeyOrder::Unordered);
     /// # Ok::<(), aftercommit_core::ConfigError>(())
     /// ```
     #[must_use]
-    pub const fn failures_in_database(mut self) -> Self {
-        self.failures = FailureStorage::Database;
-        self
+    pub fn failures_at_broker(self) -> Self {
+        self.with_failures(FailureStorage::Broker)
+    }
+
+    /// States the place of its failures as a value.
+    #[must_use]
+    pub fn with_failures(mut self, storage: FailureStorage) -> Self {
+        self.failures = storage;
+        self.states_failures = true;
+        self.apply_order()
     }
 
     /// Returns `true` if the consumer needs retry tiers and a dead-letter queue at the broker.
@@ -287,6 +388,24 @@ mod tests {
         let ordered = orders.clone().ordered().with_retry(policy.clone());
         assert_eq!(ordered.retry, policy.clone().blocking_dead_letters());
         assert_eq!(ordered, orders.with_retry(policy).ordered());
+    }
+
+    #[test]
+    fn keys_are_ordered_unless_the_subscription_opts_out() {
+        let effects = |it: Subscription| (it.requires_order, it.retry.blocking, it.failures);
+        let orders = || Subscription::topic("billing", "orders").unwrap();
+        let with_policy = || orders().with_retry(RetryPolicy::new([]).unwrap());
+        let only_retries = || orders().with_retry(RetryPolicy::default().blocking_keys());
+        for (subscription, expected) in [
+            (orders(), (true, Blocking::DeadLetters, FailureStorage::Database)),
+            (with_policy(), (true, Blocking::DeadLetters, FailureStorage::Database)),
+            (only_retries(), (true, Blocking::Retries, FailureStorage::Database)),
+            (with_policy().unordered(), (false, Blocking::Nothing, FailureStorage::Database)),
+            (only_retries().unordered(), (false, Blocking::Retries, FailureStorage::Database)),
+            (with_policy().failures_at_broker(), (false, Blocking::Nothing, FailureStorage::Broker)),
+        ] {
+            assert_eq!(effects(subscription), expected);
+        }
     }
 
     #[test]

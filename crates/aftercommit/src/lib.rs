@@ -193,7 +193,7 @@ pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
     Broker, Converter, Destination, EventType, Failure, FailureClass, FailureStorage, IdPolicy, IdSource,
-    Message, MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
+    KeyOrder, Message, MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
     AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health,
