@@ -73,7 +73,8 @@ pub mod facts {
 
 /// What a consumer and the code that its handler calls know about each other.
 pub mod handling {
-    pub use crate::handling::context::{Handling, detect_append};
+    pub use crate::handling::cause::{Cause, idempotency_key, new_event_id};
+    pub use crate::handling::context::{Handling, current_cause, detect_append};
 }
 
 /// Leaving the PostgreSQL broker for another one.

@@ -192,7 +192,7 @@ impl<S: InboxStore> LeaseHandler<S> for Endpoint {
     type Output = ();
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
-        self.post(lease.message(), lease.consumer(), lease.idempotency_key()).await
+        self.post(lease.message(), lease.consumer(), lease.message_id().as_str()).await
     }
 
     async fn complete(&self, _: &mut S::Connection, (): &(), _: &Message) -> Result<Handled, Failure> {

@@ -20,7 +20,7 @@ pub(crate) mod verifying;
 
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, Message};
+use aftercommit_core::{ConsumerName, Message, MessageId};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -36,15 +36,26 @@ pub(crate) use verifying::{NoResponse, RECORD_WAIT};
 pub struct Lease {
     pub(crate) key: Arc<LeaseKey>,
     pub(crate) attempt: u32,
+    pub(crate) idempotency_key: MessageId,
     message: Arc<Message>,
     valid_until: watch::Receiver<Instant>,
 }
 
 impl Lease {
-    /// The message id. It is the same on every attempt, so pass it to the external system, which can then drop repeats.
+    /// A UUID that is derived from the [consumer](Self::consumer) and the [message id](Self::message_id). It is the same on every
+    /// attempt, so pass it to the external system, which can then drop repeats.
+    ///
+    /// It is the message id itself if 0.4.0 or an earlier release has attempted the message, and in a
+    /// [verified](crate::Consumer::verified) consumer, whose callee may write it to the inbox record.
     #[must_use]
     pub fn idempotency_key(&self) -> &str {
-        self.key.id.as_str()
+        self.idempotency_key.as_str()
+    }
+
+    /// The id under which the inbox records the message.
+    #[must_use]
+    pub fn message_id(&self) -> &MessageId {
+        &self.key.id
     }
 
     /// The consumer name under which the inbox records the message. After a rename, it is still the original one.

@@ -1,11 +1,16 @@
 //! The events that producers append to the outbox.
 
+mod id;
+
 use std::fmt::Display;
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 use aftercommit_core::driver::envelope::header;
+use aftercommit_core::driver::handling::{current_cause, new_event_id};
 use aftercommit_core::driver::inert;
 use aftercommit_core::{Destination, EventType, IdError, Message, MessageId, handling};
+
+use self::id::EventId;
 
 /// In bytes.
 const MAX_AGGREGATE_ID: usize = 255;
@@ -24,23 +29,31 @@ const MAX_AGGREGATE_ID: usize = 255;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Event {
-    id: MessageId,
+    id: EventId,
     sequence: Option<i64>,
     destination: Destination,
     message: Message,
 }
 
 impl Event {
-    /// Creates an event with a JSON body, a random id, and the topic, type and version of `E`. The type is also the routing key.
+    /// Creates an event with a JSON body, and the topic, type and version of `E`. The type is also the routing key.
+    ///
+    /// In a handler of one message, the id is derived from the consumer, the message's id, and the event's destination, type and
+    /// aggregate, and its ordinal among the call's events with those. A handler that runs again therefore creates the same ids.
+    /// Elsewhere, including in a batch handler and in a spawned task, the id is random.
     ///
     /// # Errors
     /// [`EventError::Json`] if `body` does not serialize, or as [`new`](Self::new).
     pub fn of<E: EventType + serde::Serialize>(body: &E) -> Result<Self, EventError> {
         let body =
             serde_json::to_vec(body).map_err(|error| EventError::Json { reason: error.to_string() })?;
-        let message = Message::new(body).with_id(uuid::Uuid::new_v4().to_string());
+        let message = Message::new(body).with_type(E::TYPE).with_schema_version(E::VERSION);
         let destination = Destination::new(E::TOPIC).with_routing_key(E::TYPE);
-        Self::new(destination, message.with_type(E::TYPE).with_schema_version(E::VERSION))
+        if let Some(cause) = current_cause() {
+            return Self::checked(EventId::derived(cause), destination, message);
+        }
+        let id = new_event_id(uuid::Uuid::new_v4().as_u128());
+        Self::new(destination, message.with_id(id.to_string()))
     }
 
     /// Creates an event. The message's id becomes the event id, which stays the same on every resend.
@@ -51,6 +64,10 @@ impl Event {
         let id = message.id.as_deref().ok_or(IdError::Missing)?;
         let id = std::str::from_utf8(id).map_err(|_| IdError::NotText)?;
         let id = MessageId::new(id)?;
+        Self::checked(EventId::Given(id), destination, message)
+    }
+
+    fn checked(id: EventId, destination: Destination, message: Message) -> Result<Self, EventError> {
         if let Some(aggregate) = &message.aggregate_id
             && !(1..=MAX_AGGREGATE_ID).contains(&aggregate.len())
         {
@@ -118,13 +135,21 @@ impl Event {
         self.with_aggregate_id(aggregate_id)?.with_sequence(sequence)
     }
 
-    /// Changes any field of the message, such as its correlation id or headers.
+    /// Changes any field of the message, such as its correlation id or headers. A [derived](Self::of) id is `None` in that message, and
+    /// stays unless `change` sets another.
     ///
     /// # Errors
     /// As [`new`](Self::new) and [`with_sequence`](Self::with_sequence).
     pub fn with_message(mut self, change: impl FnOnce(&mut Message)) -> Result<Self, EventError> {
         change(&mut self.message);
-        self.sequence.into_iter().try_fold(Self::new(self.destination, self.message)?, Self::with_sequence)
+        let event = match self.id {
+            EventId::Derived { id, .. } if self.message.id.is_none() => {
+                let id = EventId::Derived { id, message: OnceLock::new() };
+                Self::checked(id, self.destination, self.message)?
+            }
+            _ => Self::new(self.destination, self.message)?,
+        };
+        self.sequence.into_iter().try_fold(event, Self::with_sequence)
     }
 
     /// Sets the event's number within its aggregate, from 1 and without gaps. It orders publishing and is sent as a
@@ -146,10 +171,16 @@ impl Event {
         Ok(self)
     }
 
-    /// Returns the event id.
+    /// Returns the id under which the event is appended. A [derived](Self::of) id is fixed when it is first read.
     #[must_use]
-    pub const fn id(&self) -> &MessageId {
-        &self.id
+    pub fn id(&self) -> &MessageId {
+        self.id.get(&self.destination, &self.message)
+    }
+
+    /// Whether the id is [derived](Self::of) from a handled message, so that an earlier run of the handler may have appended the event.
+    #[must_use]
+    pub const fn has_derived_id(&self) -> bool {
+        matches!(self.id, EventId::Derived { .. })
     }
 
     /// Returns the sequence number, if any.
@@ -164,10 +195,10 @@ impl Event {
         &self.destination
     }
 
-    /// Returns the message.
+    /// Returns the message, which has the event's [id](Self::id).
     #[must_use]
-    pub const fn message(&self) -> &Message {
-        &self.message
+    pub fn message(&self) -> &Message {
+        self.id.in_message(&self.destination, &self.message)
     }
 
     /// Returns the correlation id to store: the event's own, or else that of the message being [handled](handling). An outbox store

@@ -35,8 +35,8 @@ impl Statements {
         Self {
             // The second condition spares the callers that poll a live lease from locking its row.
             acquire: format!(
-                "{wanted} INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at) \
-                 SELECT consumer, id, own, {end} FROM w WHERE {record} IS NULL AND coalesce({} <= {now}, true) \
+                "{wanted} INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at, has_bare_key) \
+                 SELECT consumer, id, own, {end}, false FROM w WHERE {record} IS NULL AND coalesce({} <= {now}, true) \
                  ON CONFLICT (consumer_name, message_id) DO UPDATE SET attempts = l.attempts + 1, taken_from = l.token, \
                  token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}",
                 lease("expires_at")
@@ -53,7 +53,7 @@ impl Statements {
     #[cfg(feature = "sqlx-postgres")]
     pub(crate) fn postgres() -> Self {
         let status = format!(
-            "{} SELECT {} IS NOT NULL, l.* FROM w LEFT JOIN LATERAL (SELECT token, attempts, taken_from, {} FROM {{leases}} \
+            "{} SELECT {} IS NOT NULL, l.* FROM w LEFT JOIN LATERAL (SELECT token, attempts, taken_from, {}, has_bare_key FROM {{leases}} \
              WHERE consumer_name = w.consumer AND message_id = w.id LIMIT 1) l ON true ORDER BY n",
             wanted("$1"),
             find("1", "messages"),
@@ -89,7 +89,7 @@ pub(crate) fn find(column: &str, table: &str) -> String {
 
 /// A query for the [`Status`] of each row of `w`. `record` finds its inbox record.
 pub(crate) fn status(clock: &Clock, record: &str) -> String {
-    let lease = ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at")]
+    let lease = ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at"), "has_bare_key"]
         .map(|column| find(column, "leases"));
     format!("SELECT {record} IS NOT NULL, {} FROM w ORDER BY n", lease.join(", "))
 }
@@ -104,15 +104,27 @@ pub(crate) struct Status {
     pub(crate) attempts: Option<i32>,
     pub(crate) taken_from: Option<String>,
     pub(crate) seconds_left: Option<f64>,
+    pub(crate) has_bare_key: bool,
 }
+
+/// The fields of a [`Status`], in order.
+type StatusColumns = (bool, Option<String>, Option<i32>, Option<String>, Option<f64>, Option<bool>);
 
 impl<'r, R: Row> FromRow<'r, R> for Status
 where
-    (bool, Option<String>, Option<i32>, Option<String>, Option<f64>): FromRow<'r, R>,
+    StatusColumns: FromRow<'r, R>,
 {
     fn from_row(row: &'r R) -> Result<Self, sqlx::Error> {
-        let (is_done, token, attempts, taken_from, seconds_left) = FromRow::from_row(row)?;
-        Ok(Self { is_done, token, attempts, taken_from, seconds_left })
+        let (is_done, token, attempts, taken_from, seconds_left, has_bare_key) =
+            StatusColumns::from_row(row)?;
+        Ok(Self {
+            is_done,
+            token,
+            attempts,
+            taken_from,
+            seconds_left,
+            has_bare_key: has_bare_key == Some(true),
+        })
     }
 }
 
@@ -131,7 +143,11 @@ fn acquisition(status: Status, own_token: &str) -> Acquisition {
     if let Some(attempts) = status.attempts
         && status.token.as_deref() == Some(own_token)
     {
-        return Acquisition::Granted { attempt: attempts.unsigned_abs(), taken_from: status.taken_from };
+        return Acquisition::Granted {
+            attempt: attempts.unsigned_abs(),
+            taken_from: status.taken_from,
+            has_bare_key: status.has_bare_key,
+        };
     }
     let remaining = status.seconds_left.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     Acquisition::InFlight { remaining: remaining.unwrap_or_default() }

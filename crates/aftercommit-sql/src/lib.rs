@@ -100,6 +100,7 @@ mod outbox_sql;
 pub mod pgqueue;
 #[cfg(feature = "_database")]
 mod progress;
+mod repeated;
 #[cfg(feature = "_database")]
 mod retention;
 #[cfg(feature = "_database")]

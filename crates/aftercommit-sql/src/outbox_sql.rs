@@ -10,6 +10,7 @@ use time::{OffsetDateTime, UtcOffset};
 
 use crate::encode::{encode_headers, encode_not_before};
 use crate::names::{Name, Tables, backquoted, quoted};
+use crate::repeated::{self, Target, may_be_repeated};
 
 /// `{when}` is the column `sequence` or `not_before`.
 const POSTGRES: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
@@ -31,6 +32,9 @@ const SQLITE: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event
 /// [`OutboxStore::append`](aftercommit_outbox::OutboxStore::append), they cannot check that. In a handler that is [rebuilding](is_rebuilding),
 /// they change nothing.
 ///
+/// An event with a [derived id](Event::has_derived_id) is skipped if its table already has it with the same content. With other content,
+/// the statement fails because `event_id` cannot be NULL. Such a statement also needs the privileges SELECT and UPDATE.
+///
 /// ```
 /// use aftercommit_core::{Destination, Message};
 /// use aftercommit_outbox::Event;
@@ -50,6 +54,9 @@ pub struct OutboxSql {
     prefix: Name,
     append: String,
     schedule: String,
+    /// The [clauses](repeated::clause) for `append` and `schedule`.
+    repeated_append: String,
+    repeated_schedule: String,
     pub(crate) cancel: String,
 }
 
@@ -64,7 +71,7 @@ pub(crate) enum Backend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Statement {
-    /// The same text for every event, except in a rebuild, so a driver can cache it. It contains nothing from the event.
+    /// It contains nothing from the event, so a driver can cache it. It differs only for a derived id and in a rebuild.
     pub sql: String,
     /// The first parameters, of type `text`.
     pub text: Vec<Option<String>>,
@@ -129,6 +136,8 @@ impl OutboxSql {
         Self {
             append: insert("{events}", "sequence", "bigint"),
             schedule: insert("{scheduled}", "not_before", "timestamptz"),
+            repeated_append: repeated::clause(backend, Target::Events, &tables.events),
+            repeated_schedule: repeated::clause(backend, Target::Scheduled, &tables.scheduled),
             cancel: format!("DELETE FROM {} WHERE event_id = {id}", tables.scheduled),
             backend,
             schema: None,
@@ -141,6 +150,13 @@ impl OutboxSql {
     /// # Errors
     /// [`Fault::Refused`] if the headers or the timestamp cannot be stored.
     pub fn append(&self, event: &Event) -> Result<Statement, StoreError> {
+        let mut statement = self.append_row(event)?;
+        statement.sql += self.clause(Target::Events, event);
+        Ok(statement)
+    }
+
+    /// [`append`](Self::append) without its [`clause`](Self::clause).
+    pub(crate) fn append_row(&self, event: &Event) -> Result<Statement, StoreError> {
         event.warn_if_keyless();
         record_append();
         self.insert(&self.append, event, event.sequence().map(|sequence| sequence.to_string()))
@@ -151,6 +167,17 @@ impl OutboxSql {
     /// # Errors
     /// As [`append`](Self::append), and if the event has a sequence or the time is outside the years 1970 to 9999.
     pub fn schedule(&self, event: &Event, not_before: SystemTime) -> Result<Statement, StoreError> {
+        let mut statement = self.schedule_row(event, not_before)?;
+        statement.sql += self.clause(Target::Scheduled, event);
+        Ok(statement)
+    }
+
+    /// [`schedule`](Self::schedule) without its [`clause`](Self::clause).
+    pub(crate) fn schedule_row(
+        &self,
+        event: &Event,
+        not_before: SystemTime,
+    ) -> Result<Statement, StoreError> {
         let not_before = encode_not_before(std::slice::from_ref(event), not_before)?;
         self.insert(&self.schedule, event, Some(self.timestamp(not_before)))
     }
@@ -164,6 +191,17 @@ impl OutboxSql {
             text: vec![Some(id.to_owned())],
             binary: Vec::new(),
             backend: self.backend,
+        }
+    }
+
+    /// Returns what follows the rows in an INSERT of these events.
+    pub(crate) fn clause(&self, target: Target, events: &[Event]) -> &str {
+        if is_rebuilding() || !may_be_repeated(events) {
+            return "";
+        }
+        match target {
+            Target::Events => &self.repeated_append,
+            Target::Scheduled => &self.repeated_schedule,
         }
     }
 

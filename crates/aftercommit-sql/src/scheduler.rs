@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::Cancellation;
 use aftercommit_outbox::driver::ClaimRequest;
+use aftercommit_outbox::{Cancellation, Event};
 
 use crate::executor::{Database, Dialect, Durability, Row, list};
 
@@ -162,9 +162,11 @@ pub(crate) const fn missed(in_outbox: Option<&String>) -> Cancellation {
     if in_outbox.is_some() { Cancellation::TooLate } else { Cancellation::NotFound }
 }
 
-/// Fails if the outbox has the id of an event to be scheduled.
-pub(crate) fn require_unused(in_outbox: Option<&String>) -> Result<(), StoreError> {
-    let Some(id) = in_outbox else { return Ok(()) };
+/// Removes the event whose id the outbox already has from those to be scheduled. Fails unless its id is derived.
+pub(crate) fn take_used(events: &mut Vec<Event>, id: &str) -> Result<Event, StoreError> {
+    if let Some(index) = events.iter().position(|event| event.has_derived_id() && event.id().as_str() == id) {
+        return Ok(events.remove(index));
+    }
     let what =
         format!("failed to schedule event {}: the outbox already has this id; use a new one", inert(id));
     Err(StoreError::new(Fault::Refused, what))

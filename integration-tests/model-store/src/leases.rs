@@ -45,9 +45,11 @@ fn acquire(db: &mut Engine, (key, token): &Holder, duration: Duration) -> Execut
 fn status(db: &Engine, (key, token): &Holder) -> Acquisition {
     match db.leases.get(key) {
         _ if db.records.contains(key) => Acquisition::Done,
-        Some(lease) if lease.token == *token => {
-            Acquisition::Granted { attempt: lease.attempts, taken_from: lease.taken_from.clone() }
-        }
+        Some(lease) if lease.token == *token => Acquisition::Granted {
+            attempt: lease.attempts,
+            taken_from: lease.taken_from.clone(),
+            has_bare_key: false,
+        },
         lease => Acquisition::InFlight {
             remaining: lease.map_or(Duration::ZERO, |lease| db.until(lease.expires_at)),
         },

@@ -111,7 +111,7 @@ impl<S: InboxStore> LeaseHandler<S> for Routes {
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
         let Some(endpoint) = self.endpoint(lease.message())? else { return Ok(()) };
-        endpoint.post(lease.message(), lease.consumer(), lease.idempotency_key()).await
+        endpoint.post(lease.message(), lease.consumer(), lease.message_id().as_str()).await
     }
 
     async fn complete(&self, _: &mut S::Connection, (): &(), _: &Message) -> Result<Handled, Failure> {

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
+use super::cause::Cause;
 use crate::message::Message;
 
 thread_local! {
@@ -20,6 +21,7 @@ thread_local! {
 pub struct Handling {
     correlation_id: Option<Arc<str>>,
     is_rebuilding: bool,
+    cause: Option<Arc<Cause>>,
 }
 
 impl Handling {
@@ -28,7 +30,19 @@ impl Handling {
     pub fn new(messages: &[&Message], is_rebuilding: bool) -> Self {
         let first = messages.first().and_then(|message| message.correlation_id.as_deref());
         let is_shared = messages.iter().all(|message| message.correlation_id.as_deref() == first);
-        Self { correlation_id: first.filter(|_| is_shared).map(Arc::from), is_rebuilding }
+        Self { correlation_id: first.filter(|_| is_shared).map(Arc::from), is_rebuilding, cause: None }
+    }
+
+    /// Returns the context of the running call, which is the default one outside a handler.
+    #[must_use]
+    pub fn current() -> Self {
+        CURRENT.with_borrow(Self::clone)
+    }
+
+    /// Sets the one message of the call, from which its events' ids are derived. Without it, they are random.
+    #[must_use]
+    pub fn caused_by(self, cause: Option<Cause>) -> Self {
+        Self { cause: cause.map(Arc::new), ..self }
     }
 
     /// Runs a call in this context.
@@ -65,6 +79,12 @@ impl Drop for Entered<'_> {
 #[must_use]
 pub fn correlation_id() -> Option<Arc<str>> {
     CURRENT.with_borrow(|current| current.correlation_id.clone())
+}
+
+/// Returns the source of the running call's event ids, if that call is for exactly one message.
+#[must_use]
+pub fn current_cause() -> Option<Arc<Cause>> {
+    CURRENT.with_borrow(|current| current.cause.clone())
 }
 
 /// Whether the message being handled had been handled before its consumer was rebuilt.

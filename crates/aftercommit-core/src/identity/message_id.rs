@@ -44,6 +44,15 @@ impl MessageId {
         join(&parts.iter().map(|part| text(part.as_ref())).collect::<Result<Vec<_>, _>>()?)
     }
 
+    /// Formats a UUID with hyphens, which is always a valid id.
+    pub(crate) fn from_uuid(bits: u128) -> Self {
+        let mut text = format!("{bits:032x}");
+        for index in [8, 13, 18, 23] {
+            text.insert(index, '-');
+        }
+        Self(text.into())
+    }
+
     /// [`new`](Self::new) without the intermediate `String`.
     pub(super) fn checked(id: &str) -> Result<Self, IdError> {
         if id.trim().is_empty() {

@@ -137,7 +137,13 @@ impl Lane {
                 store.replace_token(session, key, token, *duration)
             })
             .await?;
-        let grant = Grant { key: Arc::new(key), attempt: lease.attempt, duration, requested_at };
+        let grant = Grant {
+            key: Arc::new(key),
+            attempt: lease.attempt,
+            idempotency_key: lease.idempotency_key,
+            duration,
+            requested_at,
+        };
         self.held = Some(hold(leasing, grant, job));
         Some(())
     }

@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(Vec::from_iter(group.close().iter().map(|key| key.id.as_str())), ["a", "b"]);
         assert!(groups.join(key("c")).0.is_some());
 
-        let granted = Acquisition::Granted { attempt: 1, taken_from: None };
+        let granted = Acquisition::Granted { attempt: 1, taken_from: None, has_bare_key: false };
         group.reply([Acquisition::Done, granted.clone()].map(|result| (Instant::now(), result)));
         assert_eq!([a.await.unwrap().1, b.await.unwrap().1], [Acquisition::Done, granted]);
     }

@@ -74,6 +74,7 @@ pub(crate) struct Renewal {
 pub(crate) struct Grant {
     pub(crate) key: Arc<LeaseKey>,
     pub(crate) attempt: u32,
+    pub(crate) idempotency_key: MessageId,
     pub(crate) duration: Duration,
     /// Taken before the request, so that the lease ends here no later than in the database.
     pub(crate) requested_at: Instant,
@@ -94,9 +95,9 @@ impl Held {
     where
         Fut: Future<Output = Result<bool, StoreError>> + Send,
     {
-        let Grant { key, attempt, duration, requested_at } = grant;
+        let Grant { key, attempt, idempotency_key, duration, requested_at } = grant;
         let (valid_until, receiver) = watch::channel(requested_at + duration);
-        let lease = Lease { key: Arc::clone(&key), attempt, message, valid_until: receiver };
+        let lease = Lease { key: Arc::clone(&key), attempt, idempotency_key, message, valid_until: receiver };
         let ended = CancellationToken::new();
         let renewal = Arc::<Renewal>::default();
         let held = Self {
@@ -154,7 +155,14 @@ mod tests {
     /// `result` takes the number of the renewal, from 1; `None` is a database error.
     fn hold(result: fn(u32) -> Option<bool>) -> (Held, Arc<AtomicU32>) {
         let key = LeaseKey::new(ConsumerName::new("sms").unwrap(), MessageId::new("1").unwrap());
-        let grant = Grant { key: Arc::new(key), attempt: 1, duration: LEASE, requested_at: Instant::now() };
+        let idempotency_key = key.id.clone();
+        let grant = Grant {
+            key: Arc::new(key),
+            attempt: 1,
+            idempotency_key,
+            duration: LEASE,
+            requested_at: Instant::now(),
+        };
         let renewals = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&renewals);
         let renew = move || {

@@ -181,6 +181,8 @@ pub enum Acquisition {
         attempt: u32,
         /// The token whose lease expired without being released.
         taken_from: Option<String>,
+        /// Whether the first attempt was before schema 4, so that its idempotency key was the message id alone.
+        has_bare_key: bool,
     },
     /// Another attempt's lease is live.
     InFlight {

@@ -130,11 +130,11 @@ impl Journal {
         self.log(receipt, "info", "done");
     }
 
-    /// An event of a lease handler. Its message id is the idempotency key.
+    /// An event of a lease handler.
     pub(crate) fn leased(&self, lease: &Lease, level: &str, status: &str) {
         let line = with_message(self.line("consumer", CONSUMER, Instant::now(), status), lease.message());
         let line =
-            line.with("messageId", lease.idempotency_key()).with("attempt", lease.attempt().to_string());
+            line.with("messageId", lease.message_id().as_str()).with("attempt", lease.attempt().to_string());
         write(&line.with("level", level).with("consumer", CONSUMER));
     }
 

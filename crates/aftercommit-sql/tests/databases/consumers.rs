@@ -93,7 +93,7 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
     let recorded = Arc::clone(&calls);
     let handler = leased(move |(): (), lease: Lease| {
         let mut calls = recorded.lock().unwrap();
-        calls.push(lease.idempotency_key().to_owned());
+        calls.push(lease.message_id().as_str().to_owned());
         std::future::ready(if calls.len() == 1 {
             Err(Failure::infrastructure("unavailable"))
         } else {

@@ -278,5 +278,5 @@ pub(crate) fn key(id: &str) -> LeaseKey {
 }
 
 pub(crate) fn granted(attempt: u32, taken_from: Option<&LeaseKey>) -> Acquisition {
-    Acquisition::Granted { attempt, taken_from: taken_from.map(|key| key.token.clone()) }
+    Acquisition::Granted { attempt, taken_from: taken_from.map(|key| key.token.clone()), has_bare_key: false }
 }

@@ -158,7 +158,7 @@ async fn lease_functions_pass_their_result_to_the_commit() {
         Ok(number.0 * 2)
     }
     async fn record(number: &Number, lease: Lease, calls: &Mutex<Vec<String>>) -> Result<u32, Failure> {
-        calls.lock().unwrap().push(lease.idempotency_key().to_owned());
+        calls.lock().unwrap().push(lease.message_id().as_str().to_owned());
         Ok(number.0)
     }
     let messages = [("a", "1")];

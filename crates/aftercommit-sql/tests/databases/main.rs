@@ -34,6 +34,7 @@ mod reconfiguration;
 mod relay_polls;
 mod relay_readiness;
 mod repairs;
+mod repeated;
 mod retention;
 mod roles;
 mod routes;

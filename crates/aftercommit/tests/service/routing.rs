@@ -64,7 +64,7 @@ struct Provider {
 async fn charge(order: &Placed, lease: Lease, provider: &Provider) -> anyhow::Result<String> {
     provider.calls.fetch_add(1, SeqCst);
     anyhow::ensure!(!provider.is_down.load(SeqCst), "the provider is unavailable");
-    Ok(format!("charged {} as {}", order.0, lease.idempotency_key()))
+    Ok(format!("charged {} as {}", order.0, lease.message_id().as_str()))
 }
 
 async fn save(db: &mut SqliteConnection, receipt: &impl ToString) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use aftercommit_core::driver::handling::idempotency_key;
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::lease::Acquisition;
@@ -58,7 +59,7 @@ async fn message_delivered_three_times_is_applied_once<S: FullStore>(ctx: TestCo
     ctx.stop(consumer).await?;
     let calls = calls.all();
     ensure!(
-        matches!(&calls[..], [only] if only.idempotency_key() == id(1) && !only.may_have_run()),
+        matches!(&calls[..], [only] if only.message_id().as_str() == id(1) && !only.may_have_run()),
         "{calls:?}"
     );
     ctx.expect_each_once(ids(1..2)).await
@@ -77,7 +78,8 @@ async fn retries_share_one_idempotency_key<S: FullStore>(ctx: TestContext<S>) ->
     ctx.stop(consumer).await?;
     let calls = calls.all();
     let seen: Vec<_> = calls.iter().map(|lease| (lease.idempotency_key(), lease.may_have_run())).collect();
-    ensure!(seen == [false, true, true].map(|may_have_run| ("evt-0001", may_have_run)), "{seen:?}");
+    let key = idempotency_key(calls[0].consumer(), calls[0].message_id());
+    ensure!(seen == [false, true, true].map(|may_have_run| (key.as_str(), may_have_run)), "{seen:?}");
     ensure!(calls.iter().map(Lease::token).collect::<HashSet<_>>().len() == 3, "a token was reused");
     ensure!(ctx.completed_attempts().await? == ["3"], "another attempt was committed");
     Ok(())
@@ -137,7 +139,7 @@ async fn shutdown_completes_a_running_handler<S: FullStore>(ctx: TestContext<S>)
     ctx.stop(consumer).await?;
     ctx.until_remaining(2, 1).await?;
     ensure!(calls.all().len() == 1, "a handler was started during the shutdown");
-    ctx.expect_each_once(calls.all().iter().map(Lease::idempotency_key)).await
+    ctx.expect_each_once(calls.all().iter().map(|lease| lease.message_id().as_str())).await
 }
 
 async fn running_handler_completes_after_a_connection_loss<S: FullStore>(ctx: TestContext<S>) -> TestResult {
@@ -189,7 +191,7 @@ async fn infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestContext
 }
 
 async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let effect = async |lease: Lease| match lease.idempotency_key() {
+    let effect = async |lease: Lease| match lease.message_id().as_str() {
         "in-handler" => Err(Failure::transient("503")),
         _ => Ok(()),
     };
@@ -204,7 +206,10 @@ async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: Tes
     let store = ctx.database.store().await?;
     for (id, attempt) in [("in-handler", 4), ("in-completion", 2)] {
         let replay = acquire(&store, &key(id)?).await?;
-        ensure!(replay == Acquisition::Granted { attempt, taken_from: None }, "{id}: {replay:?}");
+        ensure!(
+            replay == Acquisition::Granted { attempt, taken_from: None, has_bare_key: false },
+            "{id}: {replay:?}"
+        );
     }
     ctx.expect_each_once(ids(0..0)).await
 }

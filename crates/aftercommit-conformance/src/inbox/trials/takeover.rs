@@ -60,7 +60,7 @@ async fn key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S
     ctx.until_outcome(&consumer, Outcome::InFlight, 1..).await?;
     expire(&store, &crashed).await?;
     ctx.stop_when_empty(consumer).await?;
-    let order: Vec<_> = calls.all().iter().map(|lease| lease.idempotency_key().to_owned()).collect();
+    let order: Vec<_> = calls.all().iter().map(|lease| lease.message_id().as_str().to_owned()).collect();
     ensure!(order == ["other", "evt-0000", "evt-0001", "evt-0002"], "{order:?}");
     Ok(())
 }

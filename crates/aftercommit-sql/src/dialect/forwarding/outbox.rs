@@ -1,10 +1,11 @@
 //! The outbox's trait methods that are the same in every dialect.
 
 /// Completes an implementation of `OutboxStore` for an `OutboxExecutor` that has the methods `append_events`, `schedule_events` and
-/// `cancel_event`.
+/// `cancel_event`. If the outbox has one of the ids, `schedule_events` returns it and schedules nothing.
 macro_rules! impl_outbox_store {
     (#[async_trait] impl OutboxStore for $outbox:ident { $($own:tt)* }) => {
         const _: () = {
+            use std::borrow::Cow;
             use std::ops::RangeInclusive;
             use std::time::SystemTime;
 
@@ -14,7 +15,7 @@ macro_rules! impl_outbox_store {
             use aftercommit_outbox::driver::Backlog;
             use aftercommit_outbox::driver::routes::RouteRecord;
             use aftercommit_outbox::{Cancellation, Event};
-            use $crate::{facts, outbox_backlog, outbox_routes};
+            use $crate::{facts, outbox_backlog, outbox_routes, repeated, scheduler};
 
             #[async_trait]
             impl OutboxStore for $outbox {
@@ -29,7 +30,7 @@ macro_rules! impl_outbox_store {
                         return Ok(());
                     }
                     events.iter().for_each(Event::warn_if_keyless);
-                    self.append_events(db, events).await
+                    self.append_events(db, events).await.map_err(repeated::explain)
                 }
 
                 async fn schedule(
@@ -41,7 +42,14 @@ macro_rules! impl_outbox_store {
                     if is_rebuilding() {
                         return Ok(());
                     }
-                    self.schedule_events(db, events, not_before).await
+                    let mut events = Cow::Borrowed(events);
+                    loop {
+                        let used = self.schedule_events(db, &events, not_before).await.map_err(repeated::explain)?;
+                        let Some(id) = used else { return Ok(()) };
+                        // An earlier run of the handler has scheduled it, and it became due. Appending it only compares the two.
+                        let event = scheduler::take_used(events.to_mut(), &id)?;
+                        self.append_events(db, &event).await.map_err(repeated::explain)?;
+                    }
                 }
 
                 async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError> {

@@ -47,6 +47,7 @@ fn decode_status(row: &Row) -> Status {
         attempts: row.int(2).and_then(|attempts| attempts.try_into().ok()),
         taken_from: row.text(3).map(str::to_owned),
         seconds_left: row.text(4).and_then(|seconds| seconds.parse().ok()),
+        has_bare_key: row.is_true(5),
     }
 }
 
@@ -84,7 +85,8 @@ impl_lease_store!(
             // lease from locking its row.
             let sql = format!(
                 "{SHORT_LOCK_TIMEOUT}; \
-                 INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at) {wanted} SELECT consumer, id, own, {end} FROM w \
+                 INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at, has_bare_key) \
+                 {wanted} SELECT consumer, id, own, {end}, false FROM w \
                  WHERE {record} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
                 find("expires_at", "leases"),
                 list(changes),

@@ -16,8 +16,9 @@ use super::super::{fault, packet};
 use super::MySqlOutbox;
 use crate::executor::{Row, list};
 use crate::outbox_sql::Statement;
+use crate::repeated::Target;
 use crate::row::not_in_transaction;
-use crate::scheduler::{missed, require_unused};
+use crate::scheduler::missed;
 
 /// The limits of one INSERT, which must fit `max_allowed_packet`. A larger event has its own.
 const MAX_ROWS: usize = 500;
@@ -38,9 +39,9 @@ impl MySqlOutbox {
     ) -> Result<(), StoreError> {
         const CALL: &str = "appending events";
         let statements =
-            events.iter().map(|event| self.statements.append(event)).collect::<Result<Vec<_>, _>>()?;
+            events.iter().map(|event| self.statements.append_row(event)).collect::<Result<Vec<_>, _>>()?;
         self.fetch_in_transaction(db, CALL, NO_OP).await?;
-        insert(db, CALL, &statements).await
+        insert(db, CALL, &statements, self.statements.clause(Target::Events, events)).await
     }
 
     pub(super) async fn schedule_events(
@@ -48,17 +49,20 @@ impl MySqlOutbox {
         db: &mut MySqlConnection,
         events: &[Event],
         time: SystemTime,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<String>, StoreError> {
         const CALL: &str = "scheduling events";
         let statements = events
             .iter()
-            .map(|event| self.statements.schedule(event, time))
+            .map(|event| self.statements.schedule_row(event, time))
             .collect::<Result<Vec<_>, _>>()?;
         let used = self
             .fetch_in_transaction(db, CALL, &find(events.iter().map(|event| event.id().as_str())))
             .await?;
-        require_unused(used.first().map(|row| row.string(0)).as_ref())?;
-        insert(db, CALL, &statements).await
+        if let Some(row) = used.first() {
+            return Ok(Some(row.string(0)));
+        }
+        insert(db, CALL, &statements, self.statements.clause(Target::Scheduled, events)).await?;
+        Ok(None)
     }
 
     /// The caller's snapshot may predate the event, so it cannot show that there is nothing to delete. Inserting a placeholder gives the
@@ -127,11 +131,12 @@ fn find<'a>(ids: impl IntoIterator<Item = &'a str>) -> String {
     format!("SELECT event_id FROM {{events}} WHERE event_id IN ({}) LIMIT 1", list(ids.into_iter().map(text)))
 }
 
-/// Runs statements that have the same SQL, as INSERTs of several rows. Those get their positions in order.
+/// Runs statements that have the same SQL, as INSERTs of several rows that end with `clause`. Those get their positions in order.
 async fn insert(
     db: &mut MySqlConnection,
     call: &'static str,
     statements: &[Statement],
+    clause: &str,
 ) -> Result<(), StoreError> {
     let size = |row: &Statement| {
         row.text
@@ -147,8 +152,9 @@ async fn insert(
         let sql = &rows[0].sql;
         let another = format!(", {}", sql.rsplit_once("VALUES ").unwrap_or_default().1);
         // The server limits the prepared statements of all connections together.
-        let mut query = sqlx::query(AssertSqlSafe(format!("{sql}{}", another.repeat(rows.len() - 1))))
-            .persistent(rows.len() == 1);
+        let mut query =
+            sqlx::query(AssertSqlSafe(format!("{sql}{}{clause}", another.repeat(rows.len() - 1))))
+                .persistent(rows.len() == 1);
         for row in rows {
             // As bytes, which the server does not convert from the connection's character set.
             let texts = row.text.iter().map(|text| text.as_deref().map(str::as_bytes));

@@ -15,8 +15,9 @@ use super::super::fault;
 use super::super::installation::Installation;
 use super::PgOutbox;
 use crate::encode::{encode_headers, encode_not_before};
+use crate::repeated::may_be_repeated;
 use crate::row::not_in_transaction;
-use crate::scheduler::{missed, require_unused};
+use crate::scheduler::missed;
 
 impl PgOutbox {
     pub(super) async fn append_events(
@@ -26,7 +27,9 @@ impl PgOutbox {
     ) -> Result<(), StoreError> {
         record_append();
         let installed = self.inbox.installation_on(db).await?;
-        let insert = self.insert(db, installed.outbox.append.clone(), events)?;
+        let outbox = &installed.outbox;
+        let sql = if may_be_repeated(events) { &outbox.append_repeated } else { &outbox.append };
+        let insert = self.insert(db, sql.clone(), events)?;
         execute(db, "appending events", insert).await.map(drop)
     }
 
@@ -35,15 +38,18 @@ impl PgOutbox {
         db: &mut PgConnection,
         events: &[Event],
         not_before: SystemTime,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<String>, StoreError> {
         const CALL: &str = "scheduling events";
         let installed = self.inbox.installation_on(db).await?;
-        let insert = self
-            .insert(db, installed.outbox.schedule.clone(), events)?
-            .bind(encode_not_before(events, not_before)?);
+        let outbox = &installed.outbox;
+        let sql = if may_be_repeated(events) { &outbox.schedule_repeated } else { &outbox.schedule };
+        let insert = self.insert(db, sql.clone(), events)?.bind(encode_not_before(events, not_before)?);
         let ids: Vec<_> = events.iter().map(|event| event.id().as_str()).collect();
-        require_unused(find(db, CALL, &installed, &ids).await?.as_ref())?;
-        execute(db, CALL, insert).await.map(drop)
+        if let Some(used) = find(db, CALL, &installed, &ids).await? {
+            return Ok(Some(used));
+        }
+        execute(db, CALL, insert).await?;
+        Ok(None)
     }
 
     /// The lookup is a second statement, so that it sees a move or a cancellation for which the first has waited. Neither is

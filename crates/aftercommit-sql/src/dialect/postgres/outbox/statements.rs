@@ -9,6 +9,7 @@ use super::super::statements::{begin_durable, begin_unsynced};
 use super::claim_sql;
 use crate::names::{Tables, shared_sql};
 use crate::outbox_sql::{Backend, OutboxSql};
+use crate::repeated::{self, Target};
 
 pub(in super::super) struct Statements {
     /// For completing and pruning, which are repeated if a crash or failover undoes them.
@@ -19,6 +20,9 @@ pub(in super::super) struct Statements {
     pub(super) waiter_key: String,
     pub(super) append: SqlStr,
     pub(super) schedule: SqlStr,
+    /// `append` and `schedule` for events that [may be repeated](repeated).
+    pub(super) append_repeated: SqlStr,
+    pub(super) schedule_repeated: SqlStr,
     pub(super) cancel: SqlStr,
     pub(super) find: SqlStr,
     pub(super) scheduler_lock: String,
@@ -78,8 +82,12 @@ impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
         let insert = |table, when, value| {
-            sql(&INSERT.replace("{table}", table).replace("{when}", when).replace("{value}", value))
+            INSERT.replace("{table}", table).replace("{when}", when).replace("{value}", value)
         };
+        let append = insert("{events}", "sequence", "sequence");
+        let schedule = insert("{scheduled}", "not_before", "$15::text::timestamptz");
+        let if_appended = repeated::clause(Backend::Postgres, Target::Events, "{events}");
+        let if_scheduled = repeated::clause(Backend::Postgres, Target::Scheduled, "{scheduled}");
         let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
         Self {
             begin_unsynced: by_index(&begin_unsynced(options)),
@@ -88,8 +96,10 @@ impl Statements {
                 begin_durable(options)
             )),
             waiter_key: format!("({})::regclass", Literal::text(&tables.events).into_sql()),
-            append: insert("{events}", "sequence", "sequence"),
-            schedule: insert("{scheduled}", "not_before", "$15::text::timestamptz"),
+            append: sql(&append),
+            schedule: sql(&schedule),
+            append_repeated: sql(&format!("{append}{if_appended}")),
+            schedule_repeated: sql(&format!("{schedule}{if_scheduled}")),
             cancel: shared_sql(OutboxSql::for_tables(Backend::Postgres, tables).cancel),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ANY ($1::text[])"),
             scheduler_lock: format!(

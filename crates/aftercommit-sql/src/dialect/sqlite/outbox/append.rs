@@ -15,7 +15,7 @@ use super::SqliteOutbox;
 use super::statements::Statements;
 use crate::outbox_sql::Statement;
 use crate::row::not_in_transaction;
-use crate::scheduler::{missed, require_unused};
+use crate::scheduler::missed;
 
 impl SqliteOutbox {
     pub(super) async fn append_events(
@@ -35,7 +35,7 @@ impl SqliteOutbox {
         db: &mut SqliteConnection,
         events: &[Event],
         not_before: SystemTime,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<String>, StoreError> {
         const CALL: &str = "scheduling events";
         require_transaction(db)?;
         let statements: Result<Vec<_>, _> =
@@ -47,12 +47,14 @@ impl SqliteOutbox {
             return Err(error(db, CALL, source).await);
         }
         for event in events {
-            require_unused(find(db, CALL, &self.sql, event.id().as_str()).await?.as_ref())?;
+            if let Some(used) = find(db, CALL, &self.sql, event.id().as_str()).await? {
+                return Ok(Some(used));
+            }
         }
         for statement in statements? {
             execute(db, CALL, statement).await?;
         }
-        Ok(())
+        Ok(None)
     }
 
     pub(super) async fn cancel_event(
