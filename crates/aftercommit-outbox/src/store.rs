@@ -57,9 +57,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     async fn check(&self) -> Result<(), StoreError>;
 
     /// Appends events in the connection's open transaction: one started with the driver's `begin`, or an inbox
-    /// handler's.
-    ///
-    /// If all ids are [derived](Event::has_derived_id), an event that the outbox already has with the same content is skipped.
+    /// handler's. If all ids are [derived](Event::has_derived_id), an event that the outbox already has with the same content is skipped.
     ///
     /// # Errors
     /// [`Fault::Refused`] outside a transaction, or for any other duplicate id or a duplicate
