@@ -30,8 +30,8 @@ impl Admin {
     }
 
     /// Returns the rows of the matching dead letters that a replay would apply after a newer message of their key
-    /// ([`Objection::Overtaken`]), and those for which that is unknown ([`Objection::MaybeOvertaken`]). Pass them to
-    /// [`Bulk::keep`](aftercommit_inbox::dead_letters::Bulk::keep) to leave them out. It reads every later dead letter of their keys.
+    /// ([`Objection::Overtaken`]), and those for which that is unknown ([`Objection::MaybeOvertaken`]). A replay keeps them
+    /// unless it is [forced](aftercommit_inbox::dead_letters::Bulk::force_overtaken). It reads every later dead letter of their keys.
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.

@@ -41,6 +41,8 @@ pub enum Operation<'a> {
     Resume(&'a str),
     /// Replays messages.
     Replay(&'a Query, FailureStorage, IfHandled),
+    /// Replays messages, including the [overtaken](aftercommit_inbox::dead_letters::Bulk::force_overtaken) dead letters.
+    ForcedReplay(&'a Query, FailureStorage, IfHandled),
     /// Discards messages.
     Discard(&'a Query, FailureStorage),
     /// Moves dead letters from the broker to the database.
@@ -77,6 +79,9 @@ impl Operation<'_> {
                 messages(query, storage) + ", discarding handled ones"
             }
             Self::Replay(query, storage, _) | Self::Discard(query, storage) => messages(query, storage),
+            Self::ForcedReplay(query, storage, if_handled) => {
+                Self::Replay(query, storage, if_handled).target() + ", including overtaken ones"
+            }
             Self::Import(query) => messages(query, FailureStorage::Broker),
             Self::DeadLetter(query) => messages(query, FailureStorage::Database),
             Self::Move(consumer, from, to) => {
@@ -100,7 +105,7 @@ impl Operation<'_> {
         let (action, message_id) = match *self {
             Self::Pause(..) => ("pause", None),
             Self::Resume(_) => ("resume", None),
-            Self::Replay(query, ..) => ("replay", query.message_id.clone()),
+            Self::Replay(query, ..) | Self::ForcedReplay(query, ..) => ("replay", query.message_id.clone()),
             Self::Discard(query, _) => ("discard", query.message_id.clone()),
             Self::Import(query) => ("import", query.message_id.clone()),
             Self::Events(EventAction::Retry, filter) => ("retry", filter.id.clone()),

@@ -8,7 +8,6 @@ use aftercommit_core::driver::facts::{Loss, LossKind};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::control::InstanceState;
 use aftercommit_inbox::driver::control::facts::{RecordedLoss, StoredBacklog};
-use aftercommit_inbox::driver::deployment::Stage;
 use aftercommit_inbox::driver::failures::BLOCKED_AFTER;
 use time::OffsetDateTime;
 
@@ -37,7 +36,7 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs, planned: &[Subscr
     let mut read = BTreeSet::from_iter(running.map(|it| (it.consumer.clone(), it.source.clone())));
     read.extend(planned.iter().map(|it| (it.consumer.to_string(), it.source.clone())));
     for stored in backlogs.stored.as_deref().unwrap_or_default().chunk_by(|a, b| a.consumer == b.consumer) {
-        findings.extend([dead_letters(stored, reports), many_waiting(stored)].into_iter().flatten());
+        findings.extend([dead_letters(stored), many_waiting(stored)].into_iter().flatten());
         let blockages = backlogs.blocked.iter().flatten().filter(|it| it.consumer == stored[0].consumer);
         let behind_failures = Vec::from_iter(blockages.filter_map(|it| blocked::evaluate(reports, it)));
         if behind_failures.is_empty() {
@@ -122,25 +121,13 @@ fn total(stored: &[StoredBacklog], states: &[State]) -> (u64, Option<OffsetDateT
     (selected.clone().map(|it| it.messages).sum(), selected.filter_map(|it| it.oldest).min())
 }
 
-fn dead_letters(stored: &[StoredBacklog], reports: &Reports) -> Option<Finding> {
+fn dead_letters(stored: &[StoredBacklog]) -> Option<Finding> {
     let (count @ 1.., oldest) = total(stored, &[State::Dead]) else { return None };
     let consumer = &stored[0].consumer;
-    let has_dead_letters =
-        |source: &str| stored.iter().any(|it| it.state == State::Dead && it.source == source);
-    let deployments = reports.deployments.iter().flatten().filter(|it| it.stage == Stage::Started);
-    let mut own = deployments.filter(|it| it.consumer == *consumer && has_dead_letters(&it.source));
-    // Only a consumer whose keys block records what overtakes a dead letter. For any other, the option keeps all that have a key.
-    let (fix, command) = if own.any(|it| !it.blocks_keys()) {
-        (
-            "fix their causes, then replay them, unless that would overwrite newer data of their keys",
-            "dlq replay --all",
-        )
-    } else {
-        ("fix their causes, then replay them", "dlq replay --all --skip-overtaken")
-    };
+    let fix = "fix their causes, then replay them";
     let finding =
         Finding::of_consumer(Kind::DeadLetters, consumer, &format!("has {}", count.of("dead letter")), fix);
-    Some(finding.value(count).since(oldest).command(command, &[]))
+    Some(finding.value(count).since(oldest).command("dlq replay --all", &[]))
 }
 
 fn many_waiting(stored: &[StoredBacklog]) -> Option<Finding> {

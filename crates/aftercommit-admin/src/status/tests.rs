@@ -7,7 +7,6 @@ use aftercommit_inbox::driver::control::facts::{
     KnownRelay, KnownSource, RecordedLoss, StoredBacklog, Unreadable,
 };
 use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
-use aftercommit_inbox::driver::deployment::Deployment;
 use aftercommit_inbox::driver::failures::Blockage;
 use time::OffsetDateTime;
 
@@ -187,15 +186,11 @@ fn messages_that_are_blocked_in_the_client_are_reported() {
 }
 
 #[test]
-fn replay_skips_overtaken_dead_letters_only_where_that_is_recorded() {
-    for (blocks_keys, options) in [(true, "--all --skip-overtaken"), (false, "--all")] {
-        let mut facts = Facts::new();
-        facts.stored(State::Dead, 1);
-        let settings = format!(r#"{{"stage": "started", "blocks_keys": {blocks_keys}}}"#);
-        add(&mut facts.0.deployments, Deployment::stored("c".into(), "any".into(), "s".into(), &settings));
-        let command = facts.status().findings.remove(0).command.unwrap();
-        assert_eq!(command, format!("aftercommit dlq replay {options} --consumer c"));
-    }
+fn suggested_replay_is_not_forced() {
+    let mut facts = Facts::new();
+    facts.stored(State::Dead, 1);
+    let command = facts.status().findings.remove(0).command.unwrap();
+    assert_eq!(command, "aftercommit dlq replay --all --consumer c");
 }
 
 #[test]

@@ -328,12 +328,22 @@ pub(crate) struct ReplayArgs {
     /// Discard dead letters whose message was already handled, according to the inbox
     #[arg(long, conflicts_with = "force")]
     pub(crate) discard_handled: bool,
-    /// Replay without checking the inbox. A message whose inbox record was pruned may be handled twice
+    /// Also replay the dead letters of which a newer message with the same key was, or may have been, applied. That can overwrite
+    /// newer data. At a broker, every dead letter with a key needs it
+    #[arg(long, conflicts_with = "skip_overtaken")]
+    force_overtaken: bool,
+    /// As --force-overtaken, and without checking the inbox. A message whose inbox record was pruned may be handled twice
     #[arg(long)]
     pub(crate) force: bool,
-    /// In a database: keep the dead letters of which a newer message with the same key was, or may have been, applied
+    /// Keep the dead letters that are or may be overtaken, even with --force
     #[arg(long)]
-    pub(crate) skip_overtaken: bool,
+    skip_overtaken: bool,
+}
+
+impl ReplayArgs {
+    pub(crate) const fn forces_overtaken(&self) -> bool {
+        self.force_overtaken || (self.force && !self.skip_overtaken)
+    }
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,5 +1,6 @@
 //! `dlq replay` and `dlq discard`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aftercommit::admin::driver::{Recording, UnreadSource};
@@ -26,25 +27,20 @@ pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8,
         (_, true) => IfHandled::Discard,
         _ => IfHandled::Keep,
     };
-    if args.skip_overtaken && !target.is_database {
-        let what =
-            "a broker has no record of the messages that overtook a dead letter; omit --skip-overtaken";
-        return Err(CommandError::Usage(what.to_owned()));
-    }
     let retention = args.retention.or_else(|| target.retention()).unwrap_or(DEFAULT_RETENTION);
     Job {
         args: &args.action,
         target,
         action: Action::Replay(handled),
         retention,
-        skips_overtaken: args.skip_overtaken,
+        forces_overtaken: args.forces_overtaken(),
     }
     .run()
     .await
 }
 
 pub(super) async fn discard(args: &ActionArgs, target: &Target<'_>) -> Result<u8, CommandError> {
-    Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION, skips_overtaken: false }
+    Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION, forces_overtaken: false }
         .run()
         .await
 }
@@ -54,7 +50,7 @@ struct Job<'a> {
     target: &'a Target<'a>,
     action: Action,
     retention: Duration,
-    skips_overtaken: bool,
+    forces_overtaken: bool,
 }
 
 impl Job<'_> {
@@ -62,7 +58,9 @@ impl Job<'_> {
         let Self { args, target, action, .. } = *self;
         let filter = args.filter()?;
         let bulk = match action {
-            Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
+            Action::Replay(if_handled) => {
+                Bulk::replay().if_handled(if_handled).force_overtaken(self.forces_overtaken)
+            }
             Action::Discard => Bulk::discard(),
         };
         let bulk = args.rate.into_iter().fold(bulk, Bulk::rate).dry_run(args.dry_run);
@@ -90,7 +88,7 @@ impl Job<'_> {
         &self,
         admin: &Admin,
         filter: DeadLetterFilter,
-        mut bulk: Bulk,
+        bulk: Bulk,
         report: &mut Report<'_>,
     ) -> Result<Result<Summary, Incomplete>, CommandError> {
         let (target, is_replay) = (self.target, self.action != Action::Discard);
@@ -108,13 +106,14 @@ impl Job<'_> {
                     report.selects_unread |=
                         !admin.failures().count(&of_source).await.map_err(store_failed)?.is_empty();
                 }
-                admin.overtaken(&query).await.map_err(store_failed)
+                // Otherwise the run looks for them itself, and replays none.
+                if self.forces_overtaken {
+                    admin.overtaken(&query).await.map_err(store_failed)
+                } else {
+                    Ok(BTreeMap::new())
+                }
             };
-            let overtaken = target.wait_for_database(check).await?;
-            if self.skips_overtaken {
-                bulk = bulk.keep(overtaken.clone());
-            }
-            report.order.rows = Some(overtaken);
+            report.order.rows = Some(target.wait_for_database(check).await?);
         }
         let recording = self.record(admin, &query, FailureStorage::Database).await?;
         let progress =
@@ -129,6 +128,9 @@ impl Job<'_> {
         storage: FailureStorage,
     ) -> Result<Recording, CommandError> {
         let operation = match self.action {
+            Action::Replay(if_handled) if self.forces_overtaken => {
+                Operation::ForcedReplay(query, storage, if_handled)
+            }
             Action::Replay(if_handled) => Operation::Replay(query, storage, if_handled),
             Action::Discard => Operation::Discard(query, storage),
         };

@@ -66,6 +66,7 @@ impl<'a> Report<'a> {
             Outcome::Discarded if !self.args.dry_run => {}
             Outcome::Discarded => self.line(letter, json!({ "would": "discard" }), "would discard"),
             Outcome::Kept(objection) => {
+                self.order.count(objection);
                 self.line(
                     letter,
                     json!({ "kept": objection.as_str() }),
@@ -84,7 +85,7 @@ impl<'a> Report<'a> {
     }
 
     fn replayed(&mut self, letter: &DeadLetter) {
-        let is_overtaken = self.order.count(letter);
+        let is_overtaken = self.order.count_replayed(letter);
         let order = match is_overtaken {
             Some(true) => " after a newer message of its key:",
             Some(false) | None => "",
@@ -163,7 +164,6 @@ impl<'a> Report<'a> {
             output::out(exit::with_result(totals, error, failure, code));
         } else {
             output::out(self.totals(summary));
-            self.order.warn();
             failure.into_iter().for_each(output::err);
             unread::warn(&self.unread);
             output::err(Scan { end, complete }.note(self.target));
@@ -187,10 +187,10 @@ const fn advice(objection: Objection) -> &'static str {
         }
         Objection::Blocked => "an earlier dead letter of its key was kept (replay or discard that first)",
         Objection::Overtaken => {
-            "a newer message of its key was applied (discard it, or omit --skip-overtaken)"
+            "a newer message of its key was applied (discard it; --force-overtaken replays it, and may overwrite newer data)"
         }
         Objection::MaybeOvertaken => {
-            "a newer message of its key may have been applied (check that, then discard it or omit --skip-overtaken)"
+            "a newer message of its key may have been applied (check that, then discard it or replay it with --force-overtaken)"
         }
         _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
     }

@@ -148,7 +148,7 @@ pub(crate) fn scenario(fixture: &Fixture) {
     let raw = fixture.command("show --id evt-1 --raw --wait 30s").output().unwrap();
     assert_eq!(raw.stdout, body, "{}", String::from_utf8_lossy(&raw.stderr));
 
-    let replay = format!("replay --class poison --json {wait}");
+    let replay = format!("replay --class poison --force-overtaken --json {wait}");
     let would = fixture.dlq(&format!("{replay} --dry-run")).expect(0).json();
     assert_eq!((would.number("replayed"), would.at("/dryRun")), (2, &true.into()));
     assert_eq!(fixture.dlq(&replay).expect(0).json().number("replayed"), 2);

@@ -71,7 +71,7 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
             ("show --id a1", 0),
             ("show --id x", 1),
             ("export --limit 1", 0),
-            ("replay --all --dry-run", 0),
+            ("replay --all --dry-run --force-overtaken", 0),
             ("discard --id x", 1),
         ];
         commands
@@ -83,7 +83,7 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
     ledger.assert_prints("dlq import --config c.toml", 2, "set failures = \"database\"");
     let at_broker = results();
     assert_eq!(at_broker[5]["maybeOvertaken"], 3);
-    ledger.assert_prints("dlq replay --config c.toml --all --skip-overtaken", 2, "no record");
+    ledger.assert_prints("dlq replay --config c.toml --all --wait 50ms", 1, "with --force-overtaken");
 
     ledger.consume(BLOCKING, &["a3"], ("inbox_failures", 1));
     ledger.assert_prints(
@@ -106,7 +106,11 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
     );
     ledger.job.rows("UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')");
     ledger.assert_prints("doctor --database DB", 0, "no instance has taken");
-    ledger.assert_prints("dlq replay --database DB --key a --rate 1000", 0, "replayed 3, left 0");
+    ledger.assert_prints(
+        "dlq replay --database DB --key a --rate 1000 --force-overtaken",
+        0,
+        "replayed 3, left 0",
+    );
     ledger.assert_prints("dlq discard --database DB --all", 0, "discarded 1, left 0");
     ledger.run("inbox show b1 --database DB", 1);
     ledger.consume(BLOCKING, &["a5"], ("entries", 5));
@@ -144,8 +148,8 @@ fn broker_url_with_source_and_consumer_selects_the_broker() {
     let ledger = Ledger::new(None);
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     for (line, database, storage) in [
-        ("replay --source s --consumer c --database sqlite:shop.db", "", "broker"),
-        ("replay --source s --consumer c", "sqlite:shop.db", "broker"),
+        ("replay --force-overtaken --source s --consumer c --database sqlite:shop.db", "", "broker"),
+        ("replay --force-overtaken --source s --consumer c", "sqlite:shop.db", "broker"),
         ("discard --source s --consumer c", "sqlite:missing.db", "broker"),
         ("replay --source s --consumer c --failures database", "sqlite:shop.db", "database"),
         ("replay", "sqlite:shop.db", "database"),

@@ -72,7 +72,7 @@ impl<S: InboxStore> TestContext<S> {
             let record = |dead_letter: &DeadLetter, _, _: &_| {
                 ids.extend(dead_letter.message_id.as_ref().map(ToString::to_string));
             };
-            let summary = dead_letters.run(&filter, &Bulk::replay(), record).await?;
+            let summary = dead_letters.run(&filter, &Bulk::replay().force_overtaken(true), record).await?;
             ensure!(summary.replayed == count as u64, "expected {count} replays, got {summary:?}");
         } else {
             let id = |dead_letter: &Message| {
@@ -81,7 +81,11 @@ impl<S: InboxStore> TestContext<S> {
             ids.extend(self.dead_letters_of(subscription, count).await?.iter().filter_map(id));
             let all = Query::new(DeadLetterFilter::new()).consumer(subscription.consumer.as_str());
             StoredFailures::new(&self.database.store().await?)?
-                .run(&all, &Bulk::replay(), |_, _, _| {})
+                .run(
+                    &all,
+                    &Bulk::replay().force_overtaken(!subscription.retry.dead_letters_block()),
+                    |_, _, _| {},
+                )
                 .await?;
         }
         Ok(ids)

@@ -42,7 +42,7 @@ struct Form {
     #[serde(default)]
     handled: String,
     #[serde(default)]
-    skip_overtaken: bool,
+    force_overtaken: bool,
 }
 
 /// What the operator has to know before confirming.
@@ -168,16 +168,18 @@ pub(super) async fn start(
         "replay" => IfHandled::Replay,
         _ => return Err(PageError::invalid("the choice for handled messages is unknown")),
     };
-    let recording =
-        Arc::new(session.record(&action.operation(&query, if_handled), Some(form.count as u64)).await?);
-    let bulk =
-        if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
-    let (mut bulk, admin) = (recording.attach(bulk), session.admin().clone());
+    let operation = if action == Action::Replay && form.force_overtaken {
+        Operation::ForcedReplay(&query, FailureStorage::Database, if_handled)
+    } else {
+        action.operation(&query, if_handled)
+    };
+    let recording = Arc::new(session.record(&operation, Some(form.count as u64)).await?);
+    let bulk = recording.attach(match action {
+        Action::Replay => Bulk::replay().if_handled(if_handled).force_overtaken(form.force_overtaken),
+        Action::Discard => Bulk::discard(),
+    });
+    let admin = session.admin().clone();
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
-        if form.skip_overtaken {
-            // Checked again, because the confirmation may be old.
-            bulk = bulk.keep(admin.overtaken(&query).await?);
-        }
         let ran = admin.failures().run(&query, &bulk, |_, outcome, _| recording.count(&outcome)).await;
         ran.map(drop).map_err(|incomplete| incomplete.error)
     }))

@@ -41,6 +41,7 @@ pub enum IfHandled {
 pub struct Bulk {
     is_discard: bool,
     if_handled: IfHandled,
+    forces_overtaken: bool,
     rate: Option<NonZeroU32>,
     pub(crate) kept: BTreeMap<i64, Objection>,
     pub(crate) dry_run: bool,
@@ -49,12 +50,14 @@ pub struct Bulk {
 }
 
 impl Bulk {
-    /// Replays the dead letters, each key's oldest first. They follow any newer message that was applied.
+    /// Replays the dead letters, each key's oldest first. It keeps those that a newer message of their key has or may have
+    /// [overtaken](Self::force_overtaken).
     #[must_use]
     pub fn replay() -> Self {
         Self {
             is_discard: false,
             if_handled: IfHandled::Keep,
+            forces_overtaken: false,
             rate: None,
             kept: BTreeMap::new(),
             dry_run: false,
@@ -76,7 +79,15 @@ impl Bulk {
         self
     }
 
-    /// In a database, a replay keeps these rows, such as the [overtaken](crate::dead_letters::stored::FailureAdmin::overtaken) ones.
+    /// Also replays the dead letters that a newer message of their key has or may have overtaken, which can **overwrite newer data**.
+    /// A broker has no record of newer messages, so there that is every dead letter with a key. Default: `false`.
+    #[must_use]
+    pub const fn force_overtaken(mut self, is_forced: bool) -> Self {
+        self.forces_overtaken = is_forced;
+        self
+    }
+
+    /// In a database, a replay also keeps these rows, each for its reason.
     #[must_use]
     pub fn keep(self, rows: BTreeMap<i64, Objection>) -> Self {
         Self { kept: rows, ..self }
@@ -111,6 +122,10 @@ impl Bulk {
 
     pub(crate) fn checks_inbox(&self) -> bool {
         !self.is_discard && self.if_handled != IfHandled::Replay
+    }
+
+    pub(crate) const fn checks_order(&self) -> bool {
+        !self.is_discard && !self.forces_overtaken
     }
 
     /// The maximum size of a batch, and the time between two removals.
@@ -242,7 +257,9 @@ impl Run<'_> {
         };
         let plan = batch.iter().zip(objections).map(|(Seen { letter: dead_letter, message }, objection)| {
             let fingerprint = fingerprint(dead_letter, message);
+            let may_be_overtaken = self.bulk.checks_order() && dead_letter.has_key();
             let objection = self.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
+            let objection = objection.or(may_be_overtaken.then_some(Objection::MaybeOvertaken));
             let outcome = self.bulk.decide(objection, dead_letter.ordering_key.clone(), &mut self.blocked);
             self.replayed.extend(matches!(outcome, Outcome::Replayed).then_some(fingerprint));
             outcome

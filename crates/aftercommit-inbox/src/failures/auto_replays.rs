@@ -190,7 +190,7 @@ impl AutoReplays {
         self.store.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
     }
 
-    /// Leaves the dead letters that `dlq replay --skip-overtaken` would keep to the operator, and returns the other rows. `blocked`
+    /// Leaves the dead letters that `dlq replay` would keep to the operator, and returns the other rows. `blocked`
     /// collects the keys of the kept ones, whose later dead letters are kept too.
     pub(super) async fn remove_kept(
         &self,
@@ -234,7 +234,7 @@ impl AutoReplays {
         tracing::warn!(
             %consumer, source = %inert(source), dead_letters = kept.len(), first_position,
             "dead letters will not run again by themselves, because a newer message of their key or a copy of them may have been handled; \
-             `aftercommit dlq replay --consumer {consumer} --all --dry-run` gives the reasons, and replays them without --dry-run"
+             `aftercommit dlq replay --consumer {consumer} --all --dry-run` gives the reasons, and the option that overrides each"
         );
     }
 }

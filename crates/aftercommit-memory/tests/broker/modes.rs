@@ -89,7 +89,10 @@ async fn replay_delivers_the_selected_dead_letters_and_keeps_the_others() {
         };
         publish(&broker, ["z1", "a1", "z2", "a2"].map(dead_letter)).await;
         let dead_letters = DeadLetters::new(Arc::new(broker.connect()), subscription());
-        dead_letters.run(&DeadLetterFilter::new().key("a"), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+        dead_letters
+            .run(&DeadLetterFilter::new().key("a"), &Bulk::replay().force_overtaken(true), |_, _, _| {})
+            .await
+            .unwrap();
         let (_, mut source) = join(&broker).await;
         for delivery in receive(&mut source, ["a1", "a2"]).await {
             ack(delivery).await.unwrap();

@@ -37,7 +37,10 @@ async fn by_prefix<S: Store>(harness: &Harness<'_, S>, length: usize) -> Consume
 
 async fn replay<S: Store>(database: &Database<S>) {
     let failures = StoredFailures::new(&database.store).unwrap();
-    failures.run(&Query::new(DeadLetterFilter::new()), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+    failures
+        .run(&Query::new(DeadLetterFilter::new()), &Bulk::replay().force_overtaken(true), |_, _, _| {})
+        .await
+        .unwrap();
 }
 
 fn at_broker() -> Subscription {

@@ -3,6 +3,7 @@
 use aftercommit_core::{Failure, FailureClass, Fault, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::dead_letters::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, StoredFailures};
+use aftercommit_inbox::driver::dead_letters::Summary;
 use aftercommit_inbox::driver::failures::{Attempt, LeaseRequest, Scope, Transition};
 use aftercommit_inbox::driver::{Failures, Session as _};
 use time::OffsetDateTime;
@@ -15,7 +16,7 @@ on_each_database!(with_model [
     overtaking_is_unknown_without_blocking_keys,
     leased_retry_stays_a_dead_letter_and_unblocks_its_key,
     moved_rows_keep_their_order_and_identity,
-]);
+], blocking_dead_letter_is_replayed_without_force);
 
 fn subscription(source: &str) -> Subscription {
     let retry = RetryPolicy::new([HOUR]).unwrap().blocking_keys();
@@ -32,6 +33,10 @@ async fn overtaken<S: Store>(database: &Database<S>, filter: DeadLetterFilter) -
     );
     found.sort();
     found
+}
+
+async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Summary {
+    StoredFailures::new(&database.store).unwrap().run(query, &bulk, |_, _, _| {}).await.unwrap()
 }
 
 /// Stores a failure of `a-0`, as the instance does that has loaded its row.
@@ -90,6 +95,31 @@ async fn overtaking_is_unknown_without_blocking_keys<S: Store>(database: &Databa
     harness.expect(0, &[(Dead, 2)]).await;
     assert_eq!(overtaken(database, DeadLetterFilter::new()).await, ["a-0 maybeOvertaken"]);
     stop(running).await;
+    let unforced = run(database, &Query::default(), Bulk::replay()).await;
+    assert_eq!((unforced.replayed, unforced.left), (1, 1));
+    assert_eq!(run(database, &Query::default(), Bulk::replay().force_overtaken(true)).await.replayed, 1);
+}
+
+/// Its history has no attempt, and its successor has neither a row nor an inbox record.
+async fn blocking_dead_letter_is_replayed_without_force<S: Store>(database: &Database<S>) {
+    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    enqueue(&database.store, &scope, (0..3).map(|n| message("a", n))).await;
+    let row = lease(database, &scope).await;
+    let now = OffsetDateTime::now_utc();
+    let attempt = Attempt::new(FailureClass::Transient, "timed out", Failures::new(1, now, now));
+    let mut outage = Transition::failed(attempt, Some(HOUR));
+    outage.error = outage.attempt.take().map(|it| it.error);
+    for _ in 0..2 {
+        let mut session = database.store.open().await.unwrap();
+        session.failures().store(&scope, &record(&scope, message("a", 0)), Some(row), &outage).await.unwrap();
+    }
+    let admin = database.store.failure_admin();
+    assert!(admin.details(&[row]).await.unwrap()[0].history.is_empty());
+    assert_eq!(admin.dead_letter(&[row]).await.unwrap(), [row]);
+
+    let successor = Query::new(DeadLetterFilter::new().message_id("a-1")).state(Waiting);
+    assert_eq!(run(database, &successor, Bulk::discard()).await.discarded, 1);
+    assert_eq!(run(database, &Query::default(), Bulk::replay()).await.replayed, 1);
 }
 
 async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(database: &Database<S>) {

@@ -54,6 +54,11 @@ async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Sum
     failures(database).run(query, &bulk, |_, _, _| {}).await.unwrap()
 }
 
+/// Nothing shows whether an imported dead letter was overtaken.
+fn forced_replay() -> Bulk {
+    Bulk::replay().force_overtaken(true)
+}
+
 fn with_id(id: &str) -> Query {
     Query::new(DeadLetterFilter::new().message_id(id))
 }
@@ -188,7 +193,7 @@ async fn simultaneous_replays_have_one_effect_and_keep_the_order<S: Store>(datab
         let running = harness.run(Mode::Single).await;
         // The rates give them batches of different sizes.
         let replay = async |rate| {
-            run(database, &Query::default(), Bulk::replay().rate(NonZeroU32::new(rate).unwrap())).await
+            run(database, &Query::default(), forced_replay().rate(NonZeroU32::new(rate).unwrap())).await
         };
         let (first, second) = tokio::join!(replay(130), replay(170));
         assert_eq!((first.replayed + second.replayed, first.left + second.left), (120, 0));
@@ -250,16 +255,16 @@ async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &
     let note = |_: &DeadLetter, outcome, _: &Summary| {
         kept.push(if let Outcome::Kept(objection) = outcome { Some(objection) } else { None })
     };
-    failures(database).run(&all, &Bulk::replay(), note).await.unwrap();
+    failures(database).run(&all, &forced_replay(), note).await.unwrap();
     assert_eq!(kept, [Some(Objection::Applied), None, Some(Objection::Forgotten), Some(Objection::Blocked)]);
-    let summary = run(database, &all, Bulk::replay().if_handled(IfHandled::Discard)).await;
+    let summary = run(database, &all, forced_replay().if_handled(IfHandled::Discard)).await;
     assert_eq!((summary.replayed, summary.discarded, summary.left), (0, 1, 2));
-    assert_eq!(run(database, &all, Bulk::replay().if_handled(IfHandled::Replay)).await.replayed, 2);
+    assert_eq!(run(database, &all, forced_replay().if_handled(IfHandled::Replay)).await.replayed, 2);
 }
 
 async fn bulk_run_obeys_its_limit_rate_and_stop_request<S: Store>(database: &Database<S>) {
     fill(database, (0..9).map(|n| message("a", n))).await;
-    let (all, slow) = (Query::default(), Bulk::replay().rate(NonZeroU32::new(10).unwrap()));
+    let (all, slow) = (Query::default(), forced_replay().rate(NonZeroU32::new(10).unwrap()));
     assert_eq!(run(database, &all, Bulk::discard().dry_run(true)).await.discarded, 9);
     let began = Instant::now();
     let limited = run(database, &Query::new(DeadLetterFilter::new().limit(3)), slow.clone()).await;
@@ -354,7 +359,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
         Vec::from_iter(exported[0].message.headers.iter().map(|(name, _)| name)),
         [position::HEADER, aftercommit_core::driver::origin::header::DESTINATION]
     );
-    run(database, &Query::new(DeadLetterFilter::new().key("a")), Bulk::replay()).await;
+    run(database, &Query::new(DeadLetterFilter::new().key("a")), forced_replay()).await;
     harness.expect(3, &[(Dead, 2)]).await;
     assert_eq!(harness.recorder.order_of("a"), [0, 1, 2]);
     stop(running).await;

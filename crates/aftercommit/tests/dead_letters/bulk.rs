@@ -35,7 +35,10 @@ fn connect(process: MemoryBroker, has_offsets: bool) -> Arc<dyn Broker> {
 }
 
 async fn replay(broker: Arc<dyn Broker>, filter: &DeadLetterFilter) -> Option<Summary> {
-    DeadLetters::new(broker, subscription()).run(filter, &Bulk::replay(), |_, _, _| {}).await.ok()
+    DeadLetters::new(broker, subscription())
+        .run(filter, &Bulk::replay().force_overtaken(true), |_, _, _| {})
+        .await
+        .ok()
 }
 
 /// The ids in a queue, in order, without the duplicates that an inbox skips.
@@ -103,8 +106,10 @@ async fn replay_does_not_overtake_dead_letters_that_another_reader_holds() {
     let server = server().await;
     let mut other = dead_letters(&server).max_skipped(1).browse(&DeadLetterFilter::new()).await.unwrap();
     other.next().await.unwrap();
-    let failed =
-        dead_letters(&server).run(&DeadLetterFilter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
+    let failed = dead_letters(&server)
+        .run(&DeadLetterFilter::new(), &Bulk::replay().force_overtaken(true), |_, _, _| {})
+        .await
+        .unwrap_err();
     assert!(matches!(failed.error, DeadLetterError::Stalled { .. }), "{failed:?}");
     assert_eq!((failed.summary.replayed, failed.summary.complete), (0, false));
     other.close().await.unwrap();
@@ -115,7 +120,7 @@ async fn replay_does_not_overtake_dead_letters_that_another_reader_holds() {
 #[tokio::test(start_paused = true)]
 async fn rate_spaces_the_replays_and_a_limited_run_is_incomplete() {
     let (server, began, mut times) = (server().await, Instant::now(), Vec::new());
-    let bulk = Bulk::replay().rate(NonZeroU32::new(2).unwrap());
+    let bulk = Bulk::replay().force_overtaken(true).rate(NonZeroU32::new(2).unwrap());
     let progress = |_: &_, _, summary: &Summary| times.push((summary.replayed, began.elapsed()));
     let summary =
         dead_letters(&server).run(&DeadLetterFilter::new().limit(3), &bulk, progress).await.unwrap();

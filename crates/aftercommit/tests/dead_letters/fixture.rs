@@ -97,13 +97,14 @@ pub(crate) async fn dry_run(
     let mut ids = Vec::new();
     let record =
         |dead_letter: &DeadLetter, _, _: &_| ids.push(dead_letter.message_id.as_ref().unwrap().to_string());
-    let summary = dead_letters.run(filter, &Bulk::replay().dry_run(true), record).await.unwrap();
+    let summary =
+        dead_letters.run(filter, &Bulk::replay().force_overtaken(true).dry_run(true), record).await.unwrap();
     (ids, summary.end)
 }
 
 /// A replay in batches of one, a second apart.
 pub(crate) fn one_at_a_time() -> Bulk {
-    Bulk::replay().rate(NonZeroU32::MIN)
+    Bulk::replay().force_overtaken(true).rate(NonZeroU32::MIN)
 }
 
 /// Replays one dead letter at a time, and runs `after_replay` before the next. Returns the outcomes.

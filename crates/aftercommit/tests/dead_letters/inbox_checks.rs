@@ -153,7 +153,8 @@ async fn kept_dead_letter_blocks_its_key(is_derived: bool) {
             .unwrap();
     }
     assert_matches!(
-        run(shop.dead_letters().retention(Duration::from_secs(600)), Bulk::replay()).await[..],
+        run(shop.dead_letters().retention(Duration::from_secs(600)), Bulk::replay().force_overtaken(true))
+            .await[..],
         [Outcome::Kept(Objection::Forgotten), Outcome::Kept(Objection::Blocked), Outcome::Replayed]
     );
 }

@@ -31,7 +31,10 @@ async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
     for message in [&tombstone, &full, &empty] {
         dead_letter(&broker, message, FailureClass::Poison).await;
     }
-    let summary = run(dead_letters(&broker), DeadLetterFilter::new(), Bulk::replay()).await;
+    let unforced = run(dead_letters(&broker), DeadLetterFilter::new(), Bulk::replay().dry_run(true)).await;
+    assert_eq!((unforced.replayed, unforced.left), (1, 2), "those with a key may be overtaken");
+    let summary =
+        run(dead_letters(&broker), DeadLetterFilter::new(), Bulk::replay().force_overtaken(true)).await;
     assert_eq!((summary.replayed, summary.left, summary.end), (3, 0, Some(End::Silence)));
     let replayed = content(&broker, QUEUE).await;
     assert_eq!(replayed.len(), 3);

@@ -140,7 +140,7 @@ async fn fail_and_replay(
     wait_until_idle().await?;
     is_fixed.store(true, Ordering::Release);
     replayed.received();
-    failures.run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await?;
+    failures.run(&Query::default(), &Bulk::replay().force_overtaken(true), |_, _, _| {}).await?;
     Started::Consumer(consumer).finish(fixture, &replayed).await?;
     Run::of(&replayed, messages, fixture.verify(messages, prefetch).await?)
 }

@@ -162,7 +162,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     let mut dead = Vec::new();
     let record =
         |dead_letter: &DeadLetter, _, _: &_| dead.push(dead_letter.message_id.as_ref().unwrap().to_string());
-    dead_letters.run(&DeadLetterFilter::new(), &Bulk::replay(), record).await.unwrap();
+    dead_letters.run(&DeadLetterFilter::new(), &Bulk::replay().force_overtaken(true), record).await.unwrap();
     eprintln!("{} dead letters for {} messages", dead.len(), poison.len());
     assert_eq!(BTreeSet::from_iter(dead), ids(poison).into_iter().collect());
     database.expect_one_effect_each(&ids((0..10_000).collect()), TIMEOUT).await;

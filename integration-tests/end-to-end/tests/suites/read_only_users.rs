@@ -121,7 +121,8 @@ async fn kafka() -> Result<(), BoxError> {
     assert_eq!(orders.database.dead_letters().await?.len(), 1);
     orders.is_fixed.store(true, Ordering::SeqCst);
     let failures = StoredFailures::new(&orders.database.store().await?)?;
-    let (all, bulk) = (Query::new(DeadLetterFilter::new()).consumer("billing"), Bulk::replay());
+    let (all, bulk) =
+        (Query::new(DeadLetterFilter::new()).consumer("billing"), Bulk::replay().force_overtaken(true));
     let replay = || failures.run(&all, &bulk, |_, _, _| {});
     tokio::try_join!(replay(), replay())?;
     orders.until_applied(&["flaky", "healthy", "broken"]).await;

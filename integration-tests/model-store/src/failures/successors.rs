@@ -1,6 +1,7 @@
 //! Records the message that follows a dead letter, and finds the dead letters that it has overtaken.
 
 use aftercommit_core::MessageId;
+use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_inbox::driver::dead_letters::{HistoryItem, Objection};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Trigger};
 
@@ -55,7 +56,7 @@ fn is_complete(row: &FailureRow) -> bool {
 
 /// What this dead letter's successor, or that of a later one of its key, shows.
 pub(super) fn objection(db: &Engine, row: &FailureRow) -> Option<Objection> {
-    row.ordering_key.as_ref()?;
+    row.ordering_key.as_deref().filter(|key| keyless_partition(key).is_none())?;
     let dead =
         Vec::from_iter(table::rows_of(db, row.key_id).filter(|it| !it.is_waiting() && it.id >= row.id));
     let is_applied =

@@ -205,7 +205,11 @@ async fn observer_receives_committed_changes_in_order(database: &Database, store
     let dead = Transition::failed(Attempt::new(FailureClass::Poison, "503", failures), None);
     session.failures().store(&scope, &record, None, &dead).await.unwrap();
     assert_eq!(database.stored_messages()[0].state, State::Dead);
-    StoredFailures::new(store).unwrap().run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+    StoredFailures::new(store)
+        .unwrap()
+        .run(&Query::default(), &Bulk::replay().force_overtaken(true), |_, _, _| {})
+        .await
+        .unwrap();
     let row = store.failure_store().lease(&scope, &lease_request()).await.unwrap().rows[0].id;
     let mut session = claim(store, &["1"]).await.unwrap();
     session.connection().write("applied").await.unwrap();

@@ -33,18 +33,27 @@ fn replay_reports_and_skips_overtaken_dead_letters(database: Option<String>) {
     job.until_rows("prices", 1);
     job.rows("UPDATE limits SET n = 1000");
 
-    let planned = job.run_on_database("dlq replay --all --dry-run --json").expect(0).json();
-    assert_eq!(["replayed", "overtaken", "maybeOvertaken"].map(|key| planned.number(key)), [2, 1, 0]);
+    let planned = job.run_on_database("dlq replay --all --dry-run --json").expect(1).json();
+    assert_eq!(["replayed", "overtaken", "maybeOvertaken"].map(|key| planned.number(key)), [1, 1, 0]);
     let form = console.confirmation(REPLAY, "For 1 dead letter, a newer message");
-    console.confirm(REPLAY, &format!("{form}&skip_overtaken=true"), "1 overtaken by a newer message");
+    console.confirm(REPLAY, &form, "1 overtaken by a newer message");
     job.until_rows("prices WHERE id = 'b1'", 1);
     let row = href(&console.shows("search?id=a1", "dead letter"), "failure?row=");
     let selected = row.replace("failure?row=", &format!("{REPLAY}&selected="));
     let form = console.confirmation(&selected, "For 1 dead letter, a newer message");
-    console.confirm(&selected, &format!("{form}&skip_overtaken=true"), "1 overtaken by a newer message");
-    job.run_on_database("dlq replay --all --skip-overtaken").expect_prints(1, &["replayed 0, left 1"]);
-    job.run_on_database("dlq replay --all")
-        .expect_prints(0, &["replayed after a newer message of its key: a1"]);
+    console.confirm(&selected, &form, "1 overtaken by a newer message");
+    for selection in ["--id a1", "--all --skip-overtaken", "--all --force --skip-overtaken"] {
+        job.run_on_database(&format!("dlq replay {selection}")).expect_prints(
+            1,
+            &["a newer message of its key was applied", "--force-overtaken", "replayed 0, left 1"],
+        );
+    }
+    for option in ["--force-overtaken", "--force"] {
+        job.run_on_database(&format!("dlq replay --all --dry-run {option}"))
+            .expect_prints(0, &["would replay after a newer message of its key: a1"]);
+    }
+    console.confirm(&selected, &format!("{form}&force_overtaken=true"), "1 of 1 changed");
+    job.run_on_database("audit").expect_prints(0, &["including overtaken ones"]);
     job.until_rows("prices", 3);
     consumer.stop();
 }
@@ -70,7 +79,9 @@ fn unread_source_is_reported_and_moved(database: Option<String>) {
     job.run_on_database(MOVE).expect_prints(0, &["moved 3"]);
     job.until_rows("inbox_audit WHERE action = 'move' AND status = 'done' AND changed = 3", 1);
     job.run_on_database(MOVE).expect(1);
-    job.run_on_database("dlq replay --all").expect_prints(0, &["for 1 of them, it is unknown"]);
+    job.run_on_database("dlq replay --all")
+        .expect_prints(1, &["may have been applied", "replayed 0, left 1"]);
+    job.run_on_database("dlq replay --all --force-overtaken").expect(0);
     job.until_rows("prices", 3);
     new.stop();
 }

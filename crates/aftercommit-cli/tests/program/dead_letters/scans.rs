@@ -19,7 +19,7 @@ fn commands_keep_the_order(fixture: &Fixture) {
             FailureClass::Poison,
         );
     }
-    fixture.dlq("replay --all --dry-run").expect(0);
+    fixture.dlq("replay --all --force-overtaken --dry-run").expect(0);
     fixture.dlq("list --limit 3").expect(0);
     let partial = fixture.dlq("show --id c0 --max-skipped 5").expect(1).all();
     assert!(!partial.contains("not found") && partial.contains("--max-skipped"), "{partial}");
@@ -27,7 +27,7 @@ fn commands_keep_the_order(fixture: &Fixture) {
     assert_eq!(limited.out.trim(), "discarded 1");
     ids.retain(|id| id != "b9");
 
-    let replay = || fixture.dlq("replay --all --json").expect(0).json();
+    let replay = || fixture.dlq("replay --all --force-overtaken --json").expect(0).json();
     let results =
         std::thread::scope(|scope| [scope.spawn(replay), scope.spawn(replay)].map(|it| it.join().unwrap()));
     assert_eq!(results[0].number("replayed") + results[1].number("replayed"), 39);

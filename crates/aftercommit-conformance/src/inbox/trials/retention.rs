@@ -155,7 +155,9 @@ async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>
                 forgotten.extend(dead_letter.message_id.as_ref().map(ToString::to_string));
             }
         };
-        let ran = at_broker.run(&DeadLetterFilter::new().limit(2), &Bulk::replay(), record).await?;
+        let ran = at_broker
+            .run(&DeadLetterFilter::new().limit(2), &Bulk::replay().force_overtaken(true), record)
+            .await?;
         ensure!(forgotten == ["pruned"] && ran.replayed == 1, "kept {forgotten:?}: {ran:?}");
     }
     ctx.until_effects(2).await?;

@@ -20,7 +20,7 @@ impl StoredFailures {
     /// and the totals so far. Of simultaneous runs, only one changes and reports a row.
     ///
     /// A replayed dead letter gets all its attempts, and waits for an instance of its consumer. For a message in another state, a
-    /// replay only ends its delay.
+    /// replay only ends its delay. [Overtaken](Bulk::force_overtaken) dead letters are looked for once, before the first change.
     ///
     /// # Errors
     /// [`Incomplete`] if the database fails.
@@ -34,20 +34,18 @@ impl StoredFailures {
         bulk: &Bulk,
         progress: impl FnMut(&DeadLetter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
-        let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
-        let mut run = Run { failures: self, query, bulk, summary, blocked: BTreeSet::new() };
+        let mut run = Run::new(self, query, bulk);
         match run.process(progress).await {
             Ok(end) => Ok(Summary { end, complete: end == Some(End::Silence), ..run.summary }),
             Err(error) => Err(Incomplete { summary: run.summary, error: error.into() }),
         }
     }
 
-    /// Returns those of these dead letters that a replay which skips the overtaken ones would keep, each with its reason.
+    /// Returns those of these dead letters that a replay would keep, each with its reason.
     pub(crate) async fn objections(&self, rows: Vec<i64>) -> Result<BTreeMap<i64, Objection>, StoreError> {
         let query = &Query { rows: Some(rows), ..Query::default() };
-        let bulk = &Bulk::replay().keep(self.store.overtaken(query, usize::MAX).await?).dry_run(true);
-        let mut run =
-            Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
+        let bulk = &Bulk::replay().dry_run(true);
+        let mut run = Run::new(self, query, bulk);
         let mut kept = BTreeMap::new();
         let collect = |dead_letter: &DeadLetter, outcome: Outcome, _: &Summary| {
             let row = dead_letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());
@@ -67,9 +65,16 @@ struct Run<'a> {
     summary: Summary,
     /// Each key with its consumer and source.
     blocked: BTreeSet<(Option<String>, String, Vec<u8>)>,
+    /// The rows that are or may be overtaken, unless the replay is forced.
+    overtaken: BTreeMap<i64, Objection>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(failures: &'a StoredFailures, query: &'a Query, bulk: &'a Bulk) -> Self {
+        let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
+        Self { failures, query, bulk, summary, blocked: BTreeSet::new(), overtaken: BTreeMap::new() }
+    }
+
     /// Returns `None` if it was stopped.
     async fn process(
         &mut self,
@@ -84,6 +89,14 @@ impl Run<'_> {
         let Some(mut span) = span? else { return Ok(Some(End::Silence)) };
         let (size, interval) = bulk.pace();
         let mut left = query.limit.unwrap_or(usize::MAX);
+        if bulk.checks_order() && query.state == State::Dead {
+            let selected = Query { span: Some(span), ..query.clone() };
+            let Some(overtaken) = bulk.stop.run_until_cancelled(store.overtaken(&selected, left)).await
+            else {
+                return Ok(None);
+            };
+            self.overtaken = overtaken?;
+        }
         let mut due = Instant::now();
         while span.first <= span.last {
             if left == 0 {
@@ -122,7 +135,8 @@ impl Run<'_> {
         {
             let with_scope = |key| (dead_letter.consumer.clone(), source.clone(), key);
             let key = dead_letter.ordering_key.clone().map(with_scope);
-            let objection = objection.or_else(|| self.bulk.kept.get(row).copied());
+            let objection =
+                objection.or_else(|| self.overtaken.get(row).or_else(|| self.bulk.kept.get(row)).copied());
             let outcome = self.bulk.decide(objection, key, &mut self.blocked);
             match outcome {
                 Outcome::Replayed => replay.push(*row),

@@ -1,10 +1,12 @@
 //! Finds the dead letters that a newer message of their key has overtaken, from their [successors](crate::failures::successors).
 //!
-//! A dead letter is overtaken if its successor, or that of a later dead letter of its key, has an inbox record.
+//! A dead letter is overtaken if its successor, or that of a later dead letter of its key, has an inbox record. A message without a key
+//! has no order, even where such messages run one at a time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use aftercommit_core::StoreError;
+use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::dead_letters::{Objection, Span};
 use aftercommit_inbox::driver::failures::KeyId;
@@ -13,8 +15,9 @@ use serde_json::Value;
 use super::{Admin, changes, rows, stats};
 use crate::executor::{Row, list};
 use crate::failures::auto_replays::TRAFFIC;
+use crate::failures::keys::{IN_ORDER, first_waiting};
 use crate::failures::storing::IS_PROVISIONAL;
-use crate::failures::successors::{self, FOLLOWED, IS_TRACKED};
+use crate::failures::successors::{self, FOLLOWED, IS_BLOCKING, IS_TRACKED};
 
 const BATCH_ROWS: usize = 500;
 
@@ -31,6 +34,10 @@ struct History {
     successors: Vec<String>,
     /// Whether the next message would have been recorded with its id.
     is_complete: bool,
+    /// Whether it has blocked its key since its first failure, so that a successor without a row or a record was discarded.
+    has_blocked: bool,
+    /// Whether it has only attempts of release 0.2, which recorded no successors.
+    predates_tracking: bool,
 }
 
 impl History {
@@ -46,7 +53,16 @@ impl History {
             Some(changes::REPLAYED | changes::DEAD_LETTERED) => true,
             _ => is_tracked_attempt(item),
         };
+        let is_blocking_attempt = |item: &Value| item[IS_TRACKED] == true && item[IS_BLOCKING] == true;
+        let keeps_blocking = |item: &Value| match item["action"].as_str() {
+            Some(FOLLOWED | changes::REPLAYED | changes::DEAD_LETTERED) => true,
+            _ => is_blocking_attempt(item),
+        };
+        let is_old_attempt = |item: &Value| item["attempt"].is_number() && item[IS_TRACKED].is_null();
         Self {
+            has_blocked: items.first().is_some_and(is_blocking_attempt) && items.iter().all(keeps_blocking),
+            predates_tracking: items.first().is_some_and(is_old_attempt)
+                && items.iter().all(|item| is_old_attempt(item) || item["action"] == FOLLOWED),
             successors: items
                 .iter()
                 .filter_map(|item| Some(item["successor"].as_str()?.to_owned()))
@@ -66,10 +82,10 @@ pub(super) async fn find(
     let span = if query.span.is_some() { query.span } else { stats::matches(admin, query).await?.span };
     let Some(mut span) = span else { return Ok(found) };
     loop {
-        let columns = "id, CASE WHEN message_key IS NOT NULL THEN key_id END";
-        let batch = admin.scan_columns(columns, query, span, limit.min(BATCH_ROWS)).await?;
+        let batch = admin.scan_columns("id, key_id, message_key", query, span, limit.min(BATCH_ROWS)).await?;
         let Some(last) = batch.last().and_then(|row| row.int(0)) else { return Ok(found) };
-        let keyed = Vec::from_iter(batch.iter().filter_map(id_and_key));
+        let has_key = |row: &&Row| row.bytes(2).is_some_and(|key| keyless_partition(&key).is_none());
+        let keyed: Vec<_> = batch.iter().filter(has_key).filter_map(id_and_key).collect();
         let new =
             BTreeSet::from_iter(keyed.iter().map(|(_, key)| *key).filter(|key| !keys.contains_key(key)));
         for ids in dead_letters(admin, &new, span).await?.chunks(BATCH_ROWS) {
@@ -120,17 +136,45 @@ async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>)
             dead_letters.iter().flat_map(|(_, history)| &history.successors).map(String::as_str),
         );
         let Successors { applied, stored } = Successors::read(admin, &consumer, &ids).await?;
-        for ((id, key), History { successors, is_complete }) in dead_letters {
+        let old: Vec<_> = dead_letters
+            .iter()
+            .filter(|(_, history)| history.predates_tracking)
+            .map(|((id, _), _)| *id)
+            .collect();
+        let undisturbed = without_later_records(admin, &old).await?;
+        for ((id, key), history) in dead_letters {
+            let is_overtaken = history.successors.iter().any(|next| applied.contains(next));
+            // A successor without a row or a record is running, or was discarded or pruned.
+            let all_wait = history.is_complete
+                && history.successors.into_iter().all(|next| stored.contains(&(next, key)));
+            let is_in_order = all_wait || history.has_blocked || undisturbed.contains(&id);
             let highest = keys.entry(key).or_default();
-            if successors.iter().any(|next| applied.contains(next)) {
+            if is_overtaken {
                 highest.overtaken = highest.overtaken.max(id);
-            } else if !is_complete || successors.into_iter().any(|next| !stored.contains(&(next, key))) {
-                // A successor without a row or a record is running, or was discarded or pruned.
+            } else if !is_in_order {
                 highest.maybe = highest.maybe.max(id);
             }
         }
     }
     Ok(())
+}
+
+/// Selects the dead letters whose consumer has handled no message at all between their first failure and the arrival of one that still
+/// waits behind them or, without such a message, since that failure.
+async fn without_later_records(admin: &Admin, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let dialect = admin.0.dialect();
+    let arrival = "CASE WHEN id > f.id AND state = 'waiting' AND history = '' THEN stored_at END";
+    let sql = format!(
+        "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND NOT EXISTS (SELECT 1 FROM {{messages}} AS m \
+         WHERE m.consumer_name = f.consumer_name AND m.processed_at BETWEEN f.first_failed_at AND coalesce(({}), {}))",
+        list(ids),
+        first_waiting(dialect, arrival, "f.key_id", IN_ORDER, 1),
+        dialect.clock.now,
+    );
+    Ok(rows::ids(&admin.read_batch(&sql).await?))
 }
 
 #[derive(Default)]

@@ -6,7 +6,7 @@ use aftercommit_core::driver::Diagnostics;
 use aftercommit_core::driver::dead_letter::header;
 use aftercommit_core::{ConsumerName, FailureClass, HeaderValue, Message, MessageId};
 use aftercommit_inbox::dead_letters::{DeadLetter, FailureEntry, State};
-use aftercommit_inbox::driver::dead_letters::Detail;
+use aftercommit_inbox::driver::dead_letters::{Detail, HistoryItem};
 
 use crate::executor::{Dialect, Row, list};
 use crate::failures::envelope;
@@ -57,6 +57,8 @@ pub(super) fn detail(row: &Row) -> Detail {
     message.body = row.bytes(16);
     // The first line of a truncated history is incomplete.
     let history = row.text(17).unwrap_or_default().lines().filter_map(|line| serde_json::from_str(line).ok());
+    // The start of tracking has no field of an item.
+    let history = history.filter(|item: &HistoryItem| *item != HistoryItem::default());
     Detail::new(entry(row), Arc::new(message), history.collect())
 }
 

@@ -44,8 +44,10 @@ async fn read_dead_letters(
     browsing.close().await?;
     assert_eq!(found.len(), count);
     if let Some(database) = replays {
-        let summary =
-            dead_letters.inbox(database.inbox()).run(&filter, &Bulk::replay(), |_, _, _| {}).await?;
+        let summary = dead_letters
+            .inbox(database.inbox())
+            .run(&filter, &Bulk::replay().force_overtaken(true), |_, _, _| {})
+            .await?;
         assert_eq!(summary.replayed, count as u64, "{summary:?}");
     }
     Ok(found)

@@ -152,7 +152,8 @@ impl Batches {
         assert_eq!((applied + dead, skipped), (members, 0));
         assert!(dead > 0, "no member was ambiguous");
 
-        let (filter, bulk) = (DeadLetterFilter::new().error("identical member"), Bulk::replay());
+        let (filter, bulk) =
+            (DeadLetterFilter::new().error("identical member"), Bulk::replay().force_overtaken(true));
         let summary = if self.subscription.has_failures_at_broker() {
             let letters = DeadLetters::new(Arc::clone(&self.broker), self.subscription.clone());
             letters.inbox(self.database.inbox()).run(&filter, &bulk, |_, _, _| {}).await?
