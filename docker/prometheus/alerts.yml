@@ -19,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is not ready"
-          description: Its /readyz/messaging names the cause.
+          description: Its /readyz/messaging names the failing part, and its log the cause.
       - alert: AftercommitStatusUnknown
         expr: max by (job, instance) (aftercommit_finding{kind="unknown"})
           or (up{job="aftercommit"} == 1 unless on (job, instance) aftercommit_findings)

@@ -3,9 +3,11 @@
 //! | Path | Response |
 //! |---|---|
 //! | `/metrics` | every metric of the process in Prometheus's text format, [`READY`], and the database's [status](Endpoints::watch_status) |
-//! | `/healthz` | 200, or 503 with the reasons that the process needs a restart |
-//! | `/readyz/messaging` | 200, or 503 with the reasons that it is not handling or publishing messages |
+//! | `/healthz` | 200, or 503 with the parts that need a restart of the process |
+//! | `/readyz/messaging` | 200, or 503 with the parts that keep it from handling or publishing messages |
 //! | `/readyz` | The same, but a [`Service`](crate::Service) causes 503 only if it [should get no requests](ServiceHandle::not_serving) |
+//!
+//! The routes have no authentication, and a part's reason can quote a message. So a reason is logged, and never part of a response.
 //!
 //! A service sets them up with [`endpoints`](crate::Service::endpoints) or [`listen`](crate::Service::listen). Without one:
 //!
@@ -27,6 +29,7 @@
 //! # Ok(()) }
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +55,9 @@ pub const READY: &str = "aftercommit_ready";
 
 const SECONDS_BUCKETS: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 15.0, 60.0];
 const MESSAGES_BUCKETS: [f64; 8] = [1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 500.0];
+
+/// These only start or shut down, which is no cause for a warning.
+const LIFECYCLE_PARTS: [&str; 2] = ["process", "service"];
 
 /// The recorder keeps each histogram sample until a scrape or an upkeep.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -149,19 +155,21 @@ impl Endpoints {
 
     /// Returns the routes, to be merged into the application's router.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        let readiness = |of_service: fn(&ServiceHandle) -> Vec<String>| {
+        let check = |verdict: &'static str, reasons: fn(&Watched) -> Vec<String>| {
+            let check = Arc::new(Check { verdict, failing: Mutex::default() });
             get(move |State(endpoints): State<Self>| async move {
-                respond(&endpoints.watched().not_ready(of_service))
+                let reasons = reasons(&endpoints.watched());
+                check.respond(&reasons)
             })
         };
         Router::new()
             .route("/metrics", get(async |State(endpoints): State<Self>| endpoints.scrape().await))
+            .route("/healthz", check("not alive", Watched::not_alive))
+            .route("/readyz", check("not ready", |watched| watched.not_ready(ServiceHandle::not_serving)))
             .route(
-                "/healthz",
-                get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_alive())),
+                "/readyz/messaging",
+                check("not ready", |watched| watched.not_ready(ServiceHandle::not_ready)),
             )
-            .route("/readyz", readiness(ServiceHandle::not_serving))
-            .route("/readyz/messaging", readiness(ServiceHandle::not_ready))
             .with_state(self.clone())
     }
 
@@ -219,9 +227,44 @@ impl Watched {
     }
 }
 
-fn respond(reasons: &[String]) -> (StatusCode, String) {
-    if reasons.is_empty() {
-        return (StatusCode::OK, "ok\n".to_owned());
+/// One health route.
+struct Check {
+    verdict: &'static str,
+    /// The parts in its last response, so that a probe does not log the same failure each time.
+    failing: Mutex<BTreeSet<String>>,
+}
+
+impl Check {
+    /// Each reason has the form `part: details`, and only the part is a constant.
+    fn respond(&self, reasons: &[String]) -> (StatusCode, String) {
+        let mut parts = BTreeSet::new();
+        let mut failing = self.failing.lock();
+        for reason in reasons {
+            let part = reason.split_once(": ").map_or("process", |(part, _)| part);
+            if !failing.contains(part) && !LIFECYCLE_PARTS.contains(&part) {
+                tracing::warn!(reason = %inert(reason), "a health check found the process {}", self.verdict);
+            }
+            parts.insert(part.to_owned());
+        }
+        *failing = parts;
+        if failing.is_empty() {
+            return (StatusCode::OK, "ok\n".to_owned());
+        }
+        let lines = failing.iter().map(|part| format!("{}: {}\n", inert(part), self.verdict));
+        (StatusCode::SERVICE_UNAVAILABLE, lines.collect())
     }
-    (StatusCode::SERVICE_UNAVAILABLE, reasons.iter().map(|reason| format!("{}\n", inert(reason))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn response_names_each_failing_part_once_and_no_reason() {
+        let check = Check { verdict: "not ready", failing: Mutex::default() };
+        let reasons = ["handler: invoice-1: ann@example.org", "database: refused", "handler: invoice-2"];
+        let expected = "database: not ready\nhandler: not ready\n".to_owned();
+        assert_eq!(check.respond(&reasons.map(str::to_owned)), (StatusCode::SERVICE_UNAVAILABLE, expected));
+        assert_eq!(check.respond(&[]), (StatusCode::OK, "ok\n".to_owned()));
+    }
 }

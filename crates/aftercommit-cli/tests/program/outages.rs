@@ -24,7 +24,7 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
             assert_eq!(["/healthz", "/metrics"].map(|path| get(&address, path).0), [200; 2]);
         }
     };
-    expect(503, ["startup: failed to connect"; 2]);
+    expect(503, ["startup: not ready"; 2]);
     database.start_again().unwrap();
     start_broker();
     expect(200, ["ok"; 2]);

@@ -42,7 +42,8 @@ fn responses_decide_and_commits_are_verified(database: Option<String>) {
     publish(&job, "order", &["good", "good", "invalid", "alone", "early"]);
     let mut consumer = job.start(&["--listen", "127.0.0.1:0"]);
     let address = consumer.address();
-    consumer.until("the outage", |_| get(&address, "/readyz").1.contains("failed to connect to"));
+    consumer.until("the outage", |_| get(&address, "/readyz") == (503, "handler: not ready\n".to_owned()));
+    consumer.until_logged("failed to connect to");
 
     let url = job.database.clone();
     application.listen(move |id| match id {

@@ -83,8 +83,9 @@ impl Mirror {
         let address = instances[0].address();
         instances[0].until(
             "the outage in /readyz",
-            |_| matches!(get(&address, "/readyz"), (503, body) if body.contains("schema registry")),
+            |_| matches!(get(&address, "/readyz"), (503, body) if body.contains("converter: ")),
         );
+        instances[0].until_logged("schema registry");
         assert_eq!(get(&address, "/healthz").0, 200);
         assert_eq!((self.count(APPLIED), self.count("inbox_failures")), (0, 0));
         registry.thaw().unwrap();
