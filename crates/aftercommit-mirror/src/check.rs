@@ -8,9 +8,10 @@ use aftercommit_diagnostics::command;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::error::MirrorError;
-use super::event::Event;
+use super::event::{Event, Field};
 use super::records::Scope;
 use super::table::Table;
+use super::translate::KEEP_NULL;
 use super::{Mirror, MirrorStore};
 
 pub(super) async fn describe<S: MirrorStore>(
@@ -90,13 +91,14 @@ pub(super) fn converter_warning(mirror: &Mirror, event: &Event) -> Option<String
             mirror.table
         ));
     }
-    let field =
-        event.after.iter().find(|it| it.may_be_replaced_null() && mirror.column_name(&it.name).is_some())?;
+    if mirror.connector_keeps_null {
+        return None;
+    }
+    let has_default = |field: &Field| field.schema.as_ref().is_some_and(|it| it.null_default.is_some());
+    let field = event.after.iter().find(|it| has_default(it) && mirror.column_name(&it.name).is_some())?;
     Some(format!(
-        "the field {} of {} has its default value, which Kafka Connect also writes in place of NULL; check that the connector \
-         sets value.converter.replace.null.with.default=false (for Confluent's Avro converter, \
-         value.converter.ignore.default.for.nullables=true), and if it flattens rows, transforms.NAME.replace.null.with.default=false",
-        inert(&field.name),
-        mirror.table
+        "the mirror of {} pauses when the field {} has its default value, which Kafka Connect also writes in place of NULL; {KEEP_NULL}",
+        mirror.table,
+        inert(&field.name)
     ))
 }

@@ -36,7 +36,7 @@ pub trait MirrorDatabase: InboxStore + Sized {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: it records a gap in one statement, and otherwise only reads.
+    /// Cancel safe: the next start repeats an interrupted report of a gap, and otherwise it only reads.
     async fn mirror_consumer(
         &self,
         mirror: &Mirror,

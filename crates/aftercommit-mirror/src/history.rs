@@ -1,4 +1,4 @@
-//! Notices that a mirror may have missed events. Each such gap becomes a loss in the status.
+//! Notices that a mirror may have missed events. Each such gap pauses the consumer, and becomes a loss in the status.
 
 use std::time::Duration;
 

@@ -102,6 +102,8 @@ pub struct Mirror {
     pub exclude_tables: Vec<String>,
     /// Whether the copy's primary key identifies the original's rows, although their messages have no key.
     pub allows_keyless: bool,
+    /// Whether the connector is known to publish NULL as null, and not as its column's default.
+    pub connector_keeps_null: bool,
 }
 
 impl Mirror {
@@ -118,6 +120,7 @@ impl Mirror {
             merges: false,
             exclude_tables: Vec::new(),
             allows_keyless: false,
+            connector_keeps_null: false,
         }
     }
 

@@ -1,4 +1,5 @@
-//! Retries and reports a mirror's deferred rows, whether or not events arrive. It also reports gaps and expires key changes.
+//! Retries and reports a mirror's deferred rows, whether or not events arrive. It also pauses the mirror after a gap, and expires
+//! key changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -169,13 +170,29 @@ impl<S: MirrorStore> Maintenance<S> {
         Ok(())
     }
 
+    /// Pauses the consumer, unless the status already has this gap: each partition may notice it, also after an operator has resumed.
+    ///
+    /// The operator ends the pause, and not a comparison, because both a repair and a comparison need a running mirror.
     async fn report_gap(&self, gap: &str) -> Result<(), StoreError> {
+        let Scope { consumer, source, .. } = &self.scope;
         let control = self.store.consumer_control();
-        control.record_losses(&self.scope.consumer, &self.scope.source, &[Loss::gap(gap)]).await?;
-        let table = &self.mirror.table;
-        command::warn(format!(
-            "warning: {table} may differ from its original: {gap}; run `aftercommit mirror verify`"
-        ));
+        let loss = Loss::gap(gap);
+        let losses = control.reports().await?.losses.unwrap_or_default();
+        let is_reported = losses.iter().any(|it| {
+            it.consumer == consumer.as_str() && it.source == *source && it.loss.partition == loss.partition
+        });
+        if is_reported {
+            return Ok(());
+        }
+        let reason = format!(
+            "{} may differ from its original: {gap}; run `aftercommit consumer resume --consumer {consumer}`, then \
+             `aftercommit mirror verify`, and repair the copy",
+            self.mirror.table
+        );
+        // In this order, so that an interruption cannot leave a reported gap without its pause.
+        control.pause(consumer, &reason).await?;
+        control.record_losses(consumer, source, &[loss]).await?;
+        command::warn(format!("warning: paused the consumer, because {reason}"));
         Ok(())
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Column {
     pub(crate) is_generated: bool,
     /// Whether it stores NULL, and neither refuses nor replaces it.
     pub(crate) is_nullable: bool,
+    /// Whether it declares a default.
+    pub(crate) has_default: bool,
     /// The first word of its type, in lower case.
     pub(crate) family: String,
     /// The numbers in its type's parentheses.
@@ -106,6 +108,7 @@ impl Column {
             is_required: false,
             is_generated: false,
             is_nullable: true,
+            has_default: false,
             family: data_type.split([' ', '(', '[']).next().unwrap_or_default().to_ascii_lowercase(),
             modifiers: modifiers.filter_map(|number| number.trim().parse().ok()).collect(),
             collation: None,

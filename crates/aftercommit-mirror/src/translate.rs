@@ -16,6 +16,11 @@ use super::event::{Event, Field, Operation, ROUTING_FIELD};
 use super::state::{KEY_CHANGE, digest};
 use super::table::{Column, Table};
 
+/// How to keep Kafka Connect from writing a column's default in place of NULL.
+pub(super) const KEEP_NULL: &str = "have the connector set value.converter.replace.null.with.default=false (for Confluent's Avro \
+    converter, value.converter.ignore.default.for.nullables=true) and, if it flattens rows, \
+    transforms.NAME.replace.null.with.default=false; then set connector_keeps_null = true in the config file";
+
 /// What an event does to the table.
 pub(super) enum Action {
     Truncate,
@@ -113,6 +118,7 @@ impl<'a> Translator<'a> {
                 None => unknown.push((name, field)),
                 Some(column) if column.is_generated => {}
                 Some(column) => {
+                    self.check_not_replaced_null(field, column)?;
                     if cells.insert(SmolStr::new(&column.name), self.cell(field, column)?).is_some() {
                         return Err(MirrorError::Mismatch(format!(
                             "two fields belong to {}.{}; in the config file, rename or exclude one of them",
@@ -135,6 +141,26 @@ impl<'a> Translator<'a> {
         let values = key.iter().map(|value| Cell::Value(Some(value.clone())));
         cells.extend(self.table.key().map(|column| SmolStr::new(&column.name)).zip(values));
         Ok((key, Row { cells, key_change: None }))
+    }
+
+    /// No event shows whether a column's default stands for NULL, so the config file has to rule that out.
+    fn check_not_replaced_null(self, field: &Field, column: &Column) -> Result<(), MirrorError> {
+        if self.mirror.connector_keeps_null {
+            return Ok(());
+        }
+        let may_be_null = match field.schema {
+            Some(_) => field.may_be_replaced_null(),
+            // Only a schema has the value that would replace NULL, which for `now()` is in 1970.
+            None => column.is_nullable && column.has_default && !column.is_key && field.json != "null",
+        };
+        if !may_be_null {
+            return Ok(());
+        }
+        Err(MirrorError::Mismatch(format!(
+            "the field {} may have its column's default in place of NULL; {KEEP_NULL}; if the connector has replaced NULL so far, \
+             repair the copy with `aftercommit mirror verify`",
+            readable(&field.name, MAX_QUOTED)
+        )))
     }
 
     fn require_columns(

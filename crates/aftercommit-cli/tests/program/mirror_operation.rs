@@ -47,9 +47,12 @@ pub(crate) fn pauses_at_a_new_field_and_resumes(database: Option<String>) {
     job.publish([account(1, "r", 1, "a"), renamed, added], &[]);
     let mut mirror = job.start(&["--listen", "127.0.0.1:0"]);
     for (field, choice, before) in [("mail", 2, 1), ("note", 1, 2)] {
-        until_readiness(&mut mirror, 503, &format!("has no column for {field};"));
+        let cause = format!("has no column for {field};");
+        mirror.until_logged(&cause);
+        until_readiness(&mut mirror, 503, "handler: ");
         assert_eq!(rows(&job, "''").len(), before, "the earlier events of the batch are applied");
-        let (_, reason) = get(&mirror.address(), "/readyz");
+        let log = mirror.log();
+        let (_, reason) = log.split_once(&cause).unwrap();
         let advice = reason.split("ALTER TABLE").nth(choice).unwrap().split(';').next().unwrap();
         job.rows(&format!("ALTER TABLE {advice}"));
     }
@@ -75,7 +78,8 @@ fn conflict_with_a_foreign_row_survives_a_restart_and_clears_without_traffic() {
     job.publish([account(1, "c", 1, "a"), account(2, "c", 2, "b")], &[]);
     job.start(&[]).until("the other row", |_| rows(&job, "email") == ["2b", "9a"]);
     let mut mirror = job.start(&["--listen", "127.0.0.1:0"]);
-    until_readiness(&mut mirror, 503, "the row (1) of");
+    until_readiness(&mut mirror, 503, "mirror: ");
+    mirror.until_logged("the row (1) of");
     let (_, metrics) = get(&mirror.address(), "/metrics");
     assert!(metrics.contains("aftercommit_mirror_deferred_rows{consumer=\"c\",source=\"s\"} 1"), "{metrics}");
     mirror.until("doctor", |_| job.run("doctor").out.contains("a change is deferred"));
@@ -224,8 +228,34 @@ fn snapshot_after_earlier_events_is_a_loss_until_it_is_acknowledged() {
     mirror.until("the reported gap", |_| {
         job.rows("SELECT value FROM inbox_mirror WHERE value LIKE '%\"gap\":\"%'").is_empty()
     });
+    job.until_rows("inbox_instances WHERE state = 'paused'", 1);
+    job.run("consumer resume").expect(0);
+    job.publish([account(5, "c", 3, "c")], &[]);
+    job.until_rows("t", 3);
+    assert!(job.run("status").expect(1).out.contains("may have missed events"));
     job.run("status acknowledge --consumer c").expect(0);
-    job.run("status").expect(0);
+    mirror.until("a clean status", |_| job.run("status").out.contains("nothing needs attention"));
+}
+
+#[test]
+fn default_that_may_stand_for_null_is_refused_unless_the_connector_keeps_null() {
+    const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, n int DEFAULT 7, m int)";
+    let fields = json!([
+        {"field": "id", "type": "int32"},
+        {"field": "n", "type": "int32", "optional": true, "default": 7},
+    ]);
+    let described = |n: Value| {
+        json!({"schema": {"type": "struct", "fields": fields}, "payload": {"id": 1, "n": n}}).to_string()
+    };
+    let plain = |n: Value| event(1, "c", &json!({"id": 1, "n": n, "m": 7}));
+    for ambiguous in [described(json!(7)), plain(json!(8))] {
+        let lines = [ambiguous];
+        assert!(
+            try_lines(SCHEMA, "", &lines, 1).contains("pause the mirror: the field n may have its column's")
+        );
+        try_lines(SCHEMA, "connector_keeps_null = true", &lines, 0);
+    }
+    try_lines(SCHEMA, "", &[described(json!(8)), described(Value::Null), plain(Value::Null)], 0);
 }
 
 #[test]

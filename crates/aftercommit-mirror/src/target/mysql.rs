@@ -22,7 +22,7 @@ const TABLE: &str = "SELECT table_schema, table_name, \
 const COLUMNS: &str = "SELECT column_name, column_type, column_key = 'PRI', \
     is_nullable = 'YES' AND extra NOT LIKE '%auto_increment%', \
     is_nullable = 'NO' AND column_default IS NULL AND extra NOT LIKE '%auto_increment%', \
-    coalesce(length(generation_expression), 0) > 0, collation_name \
+    coalesce(length(generation_expression), 0) > 0, collation_name, coalesce(column_default, 'NULL') <> 'NULL' \
     FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position LIMIT 4096";
 
 const DEPENDENCIES: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.referential_constraints \
@@ -219,6 +219,7 @@ fn column(row: &MySqlRow, has_key: bool) -> Result<Column, sqlx::Error> {
         is_required: flag(4)? && !flag(5)?,
         is_generated: flag(5)?,
         collation: row.try_get_unchecked(6)?,
+        has_default: flag(7)?,
         ..Column::new(MySql, row.try_get_unchecked(0)?, row.try_get_unchecked(1)?)
     })
 }

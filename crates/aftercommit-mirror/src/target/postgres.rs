@@ -41,7 +41,7 @@ const COLUMNS: &str = "WITH RECURSIVE layers AS (
         n IN (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p'), NOT not_null,
         not_null AND NOT atthasdef AND attidentity = '' AND (SELECT typdefault IS NULL FROM pg_type WHERE oid = atttypid),
         attgenerated <> '', attidentity = 'a', nullif(attcollation, 0)::regcollation::text, scale(0::money::numeric),
-        n IN (SELECT conkey[1] FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p')
+        n IN (SELECT conkey[1] FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p'), atthasdef
     FROM layers JOIN pg_attribute ON attrelid = $1::regclass AND attnum = n ORDER BY n, depth DESC";
 
 /// The bits 1 and 2 of `tgtype` mean FOR EACH ROW and BEFORE.
@@ -136,6 +136,7 @@ fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
         collation: row.try_get(9)?,
         kind: if column.family == "money" { Kind::Decimal { scale: row.try_get(10)? } } else { column.kind },
         leads_key: row.try_get(11)?,
+        has_default: row.try_get(12)?,
         ..column
     })
 }

@@ -27,7 +27,8 @@ const TABLE: &str = r#"SELECT name, sql LIKE '%conflict%' FROM sqlite_schema WHE
 const COLUMNS: &str = r#"SELECT c.name,
     iif(lower(c.type) = 'any' AND (SELECT strict FROM pragma_table_list($1)), '', lower(c.type)),
     pk > 0, NOT "notnull" AND NOT pk, ("notnull" OR pk) AND dflt_value IS NULL AND NOT hidden, hidden > 0,
-    (SELECT coll FROM pragma_index_list($1) AS i, pragma_index_xinfo(i.name) AS x WHERE pk AND origin = 'pk' AND x.cid = c.cid)
+    (SELECT coll FROM pragma_index_list($1) AS i, pragma_index_xinfo(i.name) AS x WHERE pk AND origin = 'pk' AND x.cid = c.cid),
+    coalesce(upper(dflt_value), 'NULL') <> 'NULL'
     FROM pragma_table_xinfo($1) AS c ORDER BY c.cid"#;
 
 /// The catalogue has no names for foreign keys.
@@ -123,6 +124,7 @@ fn column(row: &SqliteRow) -> Result<Column, sqlx::Error> {
         is_required: row.try_get(4)?,
         is_generated: row.try_get(5)?,
         collation: row.try_get(6)?,
+        has_default: row.try_get(7)?,
         ..Column::new(Sqlite, row.try_get(0)?, row.try_get(1)?)
     })
 }

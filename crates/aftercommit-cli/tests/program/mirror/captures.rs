@@ -64,8 +64,13 @@ impl Replay {
         python.args([&format!("{FOLDER}/replay.py"), &node::address(), &prefix]).args(names);
         assert!(python.status().unwrap().success());
 
-        let source =
-            |(name, it): (_, &Capture)| format!("{{ name = '{prefix}{name}', mirror = '{}' }},", it.copy());
+        let source = |(name, it): (&&str, &Capture)| {
+            let keeps_null = *name == "defaults.plain";
+            format!(
+                "{{ name = '{prefix}{name}', mirror = '{}', connector_keeps_null = {keeps_null} }},",
+                it.copy()
+            )
+        };
         let sources = String::from_iter(names.iter().zip(&captures).map(source));
         home.write(
             "mirror.toml",
@@ -142,19 +147,20 @@ fn copies_equal_the_originals_with_one_event_per_transaction() {
     assert_eq!(Replay::start(&names, "max_batch = 1").differences(), [""; 0]);
 }
 
-/// The example's connector has the settings that prevent both losses.
+/// The example's connector has the settings that prevent this loss.
 #[test]
 fn copies_differ_only_where_the_connectors_defaults_lose_values() {
-    let mut replay = Replay::start(&["defaults", "kinds"], "");
-    let expected = [
-        r#"defaults: row 2: at is "1970-01-01T00:00:00+00:00" instead of null"#,
-        "defaults: row 2: n is 7 instead of null",
-        r#"defaults: row 3: at is "1970-01-01T00:00:00+00:00" instead of null"#,
-        "defaults: row 3: n is 7 instead of null",
-        r#"kinds: row 10: period is "30 days 10:30:00" instead of "1 mon""#,
-    ];
-    assert_eq!(replay.differences(), expected);
-    replay.service.until_logged("replace.null.with.default");
+    let expected = [r#"kinds: row 10: period is "30 days 10:30:00" instead of "1 mon""#];
+    assert_eq!(Replay::start(&["kinds"], "").differences(), expected);
+}
+
+#[test]
+fn mirror_pauses_before_it_stores_a_default_for_null() {
+    let mut replay = Replay::start(&["defaults"], "");
+    replay.service.until_logged("may have its column's default in place of NULL");
+    let url = replay.database.url();
+    replay.service.until("the pause", |_| get(&replay.address, "/readyz").0 == 503);
+    assert_eq!(query(&url, "SELECT id::text FROM defaults.defaults"), ["1"]);
 }
 
 #[test]

@@ -33,7 +33,8 @@ impl Site {
     /// The name is the consumer's, the connector's and the topic's prefix.
     fn configure(&self, name: &str, table: &str, settings: &str) {
         let config = format!(
-            "consumer = '{name}'\nconfirm_new_consumer = true\nsource = '{name}.public.{table}'\nmirror = '{table}'\n{settings}"
+            "consumer = '{name}'\nconfirm_new_consumer = true\nsource = '{name}.public.{table}'\nmirror = '{table}'\n\
+             connector_keeps_null = true\n{settings}"
         );
         self.home.write("mirror.toml", config);
     }
@@ -274,6 +275,7 @@ fn late_start_and_missing_key_are_reported() {
     };
     let mut mirror = start("");
     mirror.until_logged("started after the source's first event");
+    site.home.run(&["consumer", "resume", "--consumer", "late", "--database", &site.copy.url()]).expect(0);
     site.run(&["verify", "--wait", "1s"]).expect_prints(1, &["2 missing", "may have missed events"]);
     query(&site.copy.url(), "INSERT INTO t VALUES (1), (2)");
     site.run(&["verify"]).expect(0);
