@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Handled, Service, Subscription, typed_batch_fn};
+use aftercommit::{Consumer, EventType, Handled, Service, Subscription, event_batch_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -23,6 +23,11 @@ struct Args {
 #[derive(Deserialize)]
 struct OrderPlaced {
     order_id: String,
+}
+
+impl EventType for OrderPlaced {
+    const TOPIC: &str = "orders";
+    const TYPE: &str = "order.placed";
 }
 
 const TABLES: &str = "
@@ -58,8 +63,7 @@ async fn main() -> anyhow::Result<()> {
     let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
     stock.bind(args.stock).execute(store.pool()).await?;
 
-    // A batch handler does not select by event type, so this topic must have only `order.placed` events.
-    let orders = Subscription::topic("batch-service", "orders")?;
-    let consumer = |store| Consumer::batch(store, typed_batch_fn(reserve)).max_batch(100);
+    let orders = Subscription::topic("batch-service", OrderPlaced::TOPIC)?;
+    let consumer = |store| Consumer::batch(store, event_batch_fn(reserve).ignore_others()).max_batch(100);
     Ok(Service::new(store, args.broker).consumer_with(orders, consumer).run().await?)
 }

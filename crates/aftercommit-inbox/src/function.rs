@@ -4,15 +4,18 @@
 //! |---|---|
 //! | [`typed_fn`], [`typed_with_fn`] | `async fn(&mut Connection, &T[, &Message][, &State])` |
 //! | [`raw_fn`] | `async fn(&mut Connection, &Message[, &State])` |
-//! | [`typed_batch_fn`] | `async fn(&mut Connection, &[&T][, &[&Message]][, &State])` |
+//! | [`event_batch_fn`], [`typed_batch_fn`] | `async fn(&mut Connection, &[&T][, &[&Message]][, &State])` |
 //! | [`raw_batch_fn`] | `async fn(&mut Connection, &[&Message][, &State])` |
 //!
 //! A function takes `&State` last if, and only if, its handler has [state](FnHandler::with_state). As for
 //! [`Router::event`](crate::Router::event), it returns `()` or [`Handled`](crate::Handled), and any error that converts into a
 //! [`Failure`](aftercommit_core::Failure). A batch function returns one `Handled` for each message, or `()` if all were applied.
 //!
+//! The `typed` forms do not select by event type. A consumer starts with one only in a [`Router`](crate::Router), or if it
+//! [accepts mixed types](crate::Consumer::accept_mixed_types).
+//!
 //! ```
-//! # use aftercommit_inbox::{Consumer, InboxStore, typed_fn};
+//! # use aftercommit_inbox::{Consumer, InboxStore, Router, typed_fn};
 //! # struct PgConnection;
 //! # async fn insert_invoice(db: &mut PgConnection, cents: i64) -> std::io::Result<()> { Ok(()) }
 //! #[derive(serde::Deserialize)]
@@ -30,12 +33,14 @@
 //! }
 //!
 //! # fn example(inbox: impl InboxStore<Connection = PgConnection>) {
-//! let consumer = Consumer::new(inbox, typed_fn(bill).with_state(Prices { shipping: 490 }));
+//! let handler = typed_fn(bill).with_state(Prices { shipping: 490 });
+//! let consumer = Consumer::new(inbox, Router::new().on_type("order.placed", handler));
 //! # }
 //! ```
 
 pub(crate) mod batch;
 pub(crate) mod event;
+mod event_batch;
 pub(crate) mod lease_event;
 mod parameter;
 pub(crate) mod result;
@@ -46,6 +51,7 @@ use std::marker::PhantomData;
 
 pub use self::batch::{raw_batch_fn, typed_batch_fn};
 pub(crate) use self::event::EventFn;
+pub use self::event_batch::event_batch_fn;
 pub(crate) use self::lease_event::{Call, Commit, CommitFn, LeaseEventFn};
 pub use self::result::AnyResult;
 pub(crate) use self::signature::{NoState, Signature, State};

@@ -2,14 +2,13 @@
 
 pub(crate) mod call;
 pub(crate) mod decode;
-pub(crate) mod mixed_types;
 pub(crate) mod mode;
 pub(crate) mod router;
 pub(crate) mod routes;
 pub(crate) mod sequence;
 pub(crate) mod typed;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -63,6 +62,16 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
         None
     }
 
+    /// Checks at startup that each function gets the events that it was written for, and no others. Default: `Ok`. A handler that wraps
+    /// another should forward it.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if a router has two functions for one route, or if a typed handler would get every event type. The consumer
+    /// does not start, unless the handler has no [`routes`](Self::routes) and it [accepts mixed types](crate::Consumer::accept_mixed_types).
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Ok(())
+    }
+
     /// Whether a route handles or ignores the messages of this event type and schema version. A dead letter in the database that had no
     /// route runs again by itself once a deployment has one. Default: `true`. A handler that wraps another should forward it.
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
@@ -89,6 +98,20 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
     /// As [`Handler::decode`].
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         let _ = message;
+        Ok(())
+    }
+
+    /// As [`Handler::circuit_breaker_ignores`].
+    fn circuit_breaker_ignores(&self, message: &Message) -> bool {
+        let _ = message;
+        false
+    }
+
+    /// As [`Handler::check_routes`].
+    ///
+    /// # Errors
+    /// As [`Handler::check_routes`].
+    fn check_routes(&self) -> Result<(), ConfigError> {
         Ok(())
     }
 

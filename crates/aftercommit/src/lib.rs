@@ -71,7 +71,7 @@
 //! | A JSON body | [`typed_fn`] | [`typed`] |
 //! | A body that you decode | [`typed_with_fn`] | [`typed_with`] |
 //! | The undecoded message | [`raw_fn`] | [`handler_fn`] |
-//! | A batch of JSON bodies | [`typed_batch_fn`] | |
+//! | A batch of JSON bodies | [`event_batch_fn`], [`typed_batch_fn`] | |
 //! | A batch of undecoded messages | [`raw_batch_fn`] | [`batch_fn`] |
 //!
 //! A handler that calls another system runs under a lease instead of in a transaction. Create it with [`LeaseRouter::event`].
@@ -198,8 +198,8 @@ pub use aftercommit_core::{
 pub use aftercommit_inbox::{
     AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health,
     Lease, LeaseHandler, LeaseRouter, OnceError, Outcome, Retention, Router, Running, SequenceStore,
-    batch_fn, handler_fn, leased, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed, typed_batch_fn,
-    typed_fn, typed_with, typed_with_fn,
+    batch_fn, event_batch_fn, handler_fn, leased, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed,
+    typed_batch_fn, typed_fn, typed_with, typed_with_fn,
 };
 pub use aftercommit_outbox::Event;
 pub use connect::{ConnectError, connect};

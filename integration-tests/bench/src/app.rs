@@ -103,7 +103,7 @@ pub(crate) fn ordering(store: PgInbox) -> Consumer<PgInbox> {
             Ok(Handled::Applied)
         })
     });
-    Consumer::new(store, handler)
+    Consumer::new(store, handler).accept_mixed_types()
 }
 
 /// A consumer with default settings that is slower than its broker.

@@ -106,7 +106,7 @@ impl<S: InboxStore> TestContext<S> {
         script: &Script,
     ) -> Result<ConsumerSetup<S>, BoxError> {
         Ok(ConsumerSetup::new(self.database.store().await?, script, |store| {
-            Consumer::new(store, handler).max_batch(50)
+            Consumer::new(store, handler).accept_mixed_types().max_batch(50)
         }))
     }
 

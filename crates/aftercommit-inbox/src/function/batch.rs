@@ -3,12 +3,13 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
 use super::{FnHandler, Signature};
 use crate::handler::decode::json;
+use crate::handler::routes::unrouted;
 use crate::handler::{BatchHandler, Handled};
 use crate::store::InboxStore;
 
@@ -24,6 +25,9 @@ pub struct RawBatch;
 
 /// Creates a [batch handler](BatchHandler) from an `async fn` that takes the connection and the [JSON bodies](json) as `&[&T]`, and
 /// optionally their `&[&Message]`. A body that does not decode is dead-lettered without affecting its batch.
+///
+/// It does not select by event type, as [`event_batch_fn`](crate::event_batch_fn) does. So its consumer must
+/// [accept mixed types](crate::Consumer::accept_mixed_types).
 ///
 /// ```
 /// # use aftercommit_core::Failure;
@@ -41,7 +45,7 @@ pub struct RawBatch;
 /// }
 ///
 /// # fn example(inbox: impl InboxStore<Connection = PgConnection>) {
-/// let consumer = Consumer::batch(inbox, typed_batch_fn(book));
+/// let consumer = Consumer::batch(inbox, typed_batch_fn(book)).accept_mixed_types();
 /// # }
 /// ```
 pub const fn typed_batch_fn<T, F, Args>(function: F) -> FnHandler<TypedBatch<T>, F, Args> {
@@ -64,6 +68,10 @@ where
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         message.decode_once(json::<T>).map(drop)
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Err(unrouted::<T>("implement EventType for it and use event_batch_fn"))
     }
 
     async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {

@@ -1,11 +1,12 @@
 //! Functions that take one message.
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
 use super::{FnHandler, Signature};
 use crate::handler::decode::{decode_with, json};
+use crate::handler::routes::{USE_ROUTER, unrouted};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
@@ -48,7 +49,7 @@ pub const fn typed_fn<T: DeserializeOwned, F, Args>(
 ///
 /// # fn example(inbox: impl InboxStore<Connection = PgConnection>) {
 /// let handler = typed_with_fn(|message| Ok(Order::decode(message.body.clone().unwrap_or_default())?), bill);
-/// let consumer = Consumer::new(inbox, handler);
+/// let consumer = Consumer::new(inbox, handler).accept_mixed_types();
 /// # }
 /// ```
 pub const fn typed_with_fn<T, D, F, Args>(decode: D, function: F) -> FnHandler<Decoded<D>, F, Args>
@@ -75,6 +76,10 @@ where
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         decode_with(&self.form.0, message).map(drop)
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Err(unrouted::<T>(USE_ROUTER))
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {

@@ -29,6 +29,7 @@ erased_trait! {
     impl<S: InboxStore> for Arc<dyn Handler<S>> {
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
         fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             (**self).has_route(event_type, version)
         }
@@ -44,6 +45,7 @@ erased_trait! {
     impl<S: InboxStore> for Arc<dyn BatchHandler<S>> {
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
         fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             (**self).has_route(event_type, version)
         }

@@ -26,9 +26,10 @@ pub fn json<T: DeserializeOwned>(message: &Message) -> Result<T, Failure> {
 /// # struct Order {}
 /// # async fn bill(db: &mut PgConnection, order: &Order) -> Result<Handled, Failure> { Ok(Handled::Applied) }
 /// # fn example(inbox: impl aftercommit_inbox::InboxStore<Connection = PgConnection>) {
-/// use aftercommit_inbox::{Consumer, cloud_event_data, typed_with_fn};
+/// use aftercommit_inbox::{Consumer, Router, cloud_event_data, typed_with_fn};
 ///
-/// let consumer = Consumer::new(inbox, typed_with_fn(cloud_event_data::<Order>, bill));
+/// let router = Router::new().on_type("order.placed", typed_with_fn(cloud_event_data::<Order>, bill));
+/// let consumer = Consumer::new(inbox, router);
 /// # }
 /// # use aftercommit_inbox::Handled;
 /// ```

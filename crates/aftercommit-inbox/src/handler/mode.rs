@@ -1,6 +1,6 @@
 //! Transactional mode and lease mode.
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 
 use crate::handler::call::AnyHandler;
 use crate::lease::Leasing;
@@ -25,6 +25,18 @@ impl Mode {
             Self::Transactional(AnyHandler::Single(handler)) => handler.routes(),
             Self::Transactional(AnyHandler::Batch(handler)) => handler.routes(),
             Self::Leased(leasing) => leasing.handler.routes(),
+        }
+    }
+
+    /// Accepting mixed types covers a handler without a router, and none of a router's own errors.
+    pub(crate) fn check_routes(&self, accepts_mixed_types: bool) -> Result<(), ConfigError> {
+        if accepts_mixed_types && self.routes().is_none() {
+            return Ok(());
+        }
+        match self {
+            Self::Transactional(AnyHandler::Single(handler)) => handler.check_routes(),
+            Self::Transactional(AnyHandler::Batch(handler)) => handler.check_routes(),
+            Self::Leased(leasing) => leasing.handler.check_routes(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use aftercommit_core::{EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
 use async_trait::async_trait;
 
 use crate::function::{EventFn, NoState};
@@ -42,7 +42,7 @@ impl<S: InboxStore, X> Router<S, X> {
     /// value. The body is [JSON](crate::json), and a message without a version has version 1.
     ///
     /// The function returns `()` or [`Handled`], and any error that converts into a [`Failure`], such as `anyhow::Error`.
-    /// It replaces an earlier route, and the consumer then warns at startup. [`also`](Self::also) keeps both.
+    /// The consumer refuses to start if `E` already has a route. To run both functions, use [`also`](Self::also).
     #[must_use]
     pub fn event<E: EventType, Args>(mut self, function: impl EventFn<S, E, X, Args>) -> Self {
         self.0.event::<E>(route_to(function));
@@ -79,8 +79,7 @@ impl<S: InboxStore, X> Router<S, X> {
         self
     }
 
-    /// Sets the handler for an event type and schema version, replacing any earlier one. The version is compared as a
-    /// plain decimal string.
+    /// Sets the only handler for an event type and schema version. The version is compared as a plain decimal string.
     #[must_use]
     pub fn on(mut self, event_type: impl Into<String>, version: u32, handler: impl Handler<S>) -> Self {
         self.0.on(event_type.into(), version, route_of(handler));
@@ -103,7 +102,7 @@ impl<S: InboxStore, X> Router<S, X> {
         self
     }
 
-    /// Ignores every type without a route, replacing any [`fallback`](Self::fallback). A message without a type is still poison.
+    /// Ignores every type without a route. A message without a type is still poison. It cannot follow a [`fallback`](Self::fallback).
     #[must_use]
     pub fn ignore_others(mut self) -> Self {
         self.0.ignore_others();
@@ -170,8 +169,11 @@ impl<S: InboxStore> Handler<S> for Router<S> {
     }
 
     fn routes(&self) -> Option<Vec<String>> {
-        self.0.warn_of_replaced();
         Some(self.0.describe())
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        self.0.check()
     }
 
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {

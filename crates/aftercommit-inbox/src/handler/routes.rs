@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::sync::Once;
 
 use aftercommit_core::driver::envelope::header::EVENT_TYPE;
-use aftercommit_core::{EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
 
 use crate::function::NoState;
 
@@ -107,22 +106,20 @@ struct Rules {
     ignored: Vec<(&'static str, String)>,
     ignores_others: bool,
     classifiers: Vec<Box<dyn Fn(Failure) -> Failure + Send + Sync>>,
-    /// One warning for each function that never runs.
-    replaced: Vec<String>,
+    /// One error for each route that was given a second function.
+    conflicts: Vec<String>,
     /// How to keep both of two functions in this mode.
-    replacement_fix: &'static str,
-    warned: Once,
+    conflict_fix: &'static str,
 }
 
 impl<H, X> Routes<H, X> {
-    pub(crate) const fn new(replacement_fix: &'static str) -> Self {
+    pub(crate) const fn new(conflict_fix: &'static str) -> Self {
         let rules = Rules {
             ignored: Vec::new(),
             ignores_others: false,
             classifiers: Vec::new(),
-            replaced: Vec::new(),
-            replacement_fix,
-            warned: Once::new(),
+            conflicts: Vec::new(),
+            conflict_fix,
         };
         Self { versions: BTreeMap::new(), any_version: BTreeMap::new(), fallback: None, rules }
     }
@@ -143,12 +140,12 @@ impl<H, X> Routes<H, X> {
     fn insert(&mut self, event_type: String, version: u32, route: Route<H, X>) {
         let what = format!("{event_type} version {version}");
         let versions = self.versions.entry(event_type).or_default();
-        self.rules.note_replaced(&what, versions.get(&version.to_string()), &route.functions);
+        self.rules.note_conflict(&what, versions.get(&version.to_string()), &route.functions);
         versions.insert(version.to_string(), route);
     }
 
     pub(crate) fn on_type(&mut self, event_type: String, route: Route<H, X>) {
-        self.rules.note_replaced(&event_type, self.any_version.get(&event_type), &route.functions);
+        self.rules.note_conflict(&event_type, self.any_version.get(&event_type), &route.functions);
         self.any_version.insert(event_type, route);
     }
 
@@ -157,12 +154,12 @@ impl<H, X> Routes<H, X> {
     }
 
     pub(crate) fn ignore_others(&mut self) {
-        self.rules.note_replaced("the other types", self.fallback.take().as_ref(), &["ignore_others"]);
+        self.rules.note_conflict("the other types", self.fallback.take().as_ref(), &["ignore_others"]);
         self.rules.ignores_others = true;
     }
 
     pub(crate) fn fallback(&mut self, route: Route<H, X>) {
-        self.rules.note_replaced("the other types", self.fallback.as_ref(), &route.functions);
+        self.rules.note_conflict("the other types", self.fallback.as_ref(), &route.functions);
         self.fallback = Some(route);
     }
 
@@ -205,18 +202,19 @@ impl<H, X> Routes<H, X> {
         Vec::from_iter(lines)
     }
 
-    /// Logs the replaced functions, once.
-    pub(crate) fn warn_of_replaced(&self) {
-        self.rules.warned.call_once(|| {
-            for warning in &self.rules.replaced {
-                tracing::warn!("{warning}");
-            }
-        });
+    /// Fails if a route was given a second function.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        if self.rules.conflicts.is_empty() {
+            return Ok(());
+        }
+        let reason =
+            format!("{}; remove one, or {}", self.rules.conflicts.join("; "), self.rules.conflict_fix);
+        Err(ConfigError::Invalid { what: "the router", reason })
     }
 
     pub(crate) fn find(&self, message: &Message) -> Result<Match<'_, H>, Failure> {
-        // A wrapper that does not forward `routes` has kept the warning from the startup.
-        self.warn_of_replaced();
+        // The startup cannot check a router inside another, or behind a wrapper that does not forward `check_routes`.
+        self.check().map_err(|error| Failure::infrastructure(error.to_string()))?;
         self.find_route(message.event_type.as_deref(), message.schema_version.as_deref())
     }
 
@@ -256,16 +254,24 @@ impl<H, X> Routes<H, X> {
 }
 
 impl Rules {
-    fn note_replaced<H, X>(&mut self, what: &str, earlier: Option<&Route<H, X>>, later: &[&str]) {
+    fn note_conflict<H, X>(&mut self, what: &str, earlier: Option<&Route<H, X>>, later: &[&str]) {
         let Some(earlier) = earlier else { return };
-        self.replaced.push(format!(
-            "the router never calls {} for {what}, because {} replaces it; remove one of them, or {}",
-            earlier.functions.join(" and "),
-            later.join(" and "),
-            self.replacement_fix
-        ));
+        let earlier = earlier.functions.join(" and ");
+        self.conflicts.push(format!("{} would replace {earlier} for {what}", later.join(" and ")));
     }
 }
+
+/// The error of a handler that decodes every message as a `T`, and has no router. `fix` names how to select its events.
+pub(crate) fn unrouted<T>(fix: &str) -> ConfigError {
+    let reason = format!(
+        "it would take every event type for a {}; {fix}, or call Consumer::accept_mixed_types if it is meant for every message of its source",
+        std::any::type_name::<T>()
+    );
+    ConfigError::Invalid { what: "the handler", reason }
+}
+
+/// The fix for an [`unrouted`] handler of single messages.
+pub(crate) const USE_ROUTER: &str = "route it with Router::event or on_type";
 
 fn no_type() -> Failure {
     Failure::poison(format!(

@@ -2,12 +2,13 @@
 
 use std::marker::PhantomData;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use crate::handler::decode::{decode_with, json};
+use crate::handler::routes::{USE_ROUTER, unrouted};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
@@ -27,7 +28,7 @@ impl<T, F> std::fmt::Debug for Typed<T, F> {
 /// [`typed_fn`](crate::typed_fn).
 ///
 /// A body that does not decode is poison: the message is dead-lettered before it is claimed, and the closure is not
-/// called.
+/// called. Outside a [`Router`](crate::Router), it needs [`Consumer::accept_mixed_types`](crate::Consumer::accept_mixed_types).
 ///
 /// ```
 /// # struct PgConnection;
@@ -65,6 +66,10 @@ where
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         message.decode_once(json::<T>).map(|_| ())
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Err(unrouted::<T>(USE_ROUTER))
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
@@ -134,6 +139,10 @@ where
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         decode_with(&self.decode, message).map(drop)
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Err(unrouted::<T>(USE_ROUTER))
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {

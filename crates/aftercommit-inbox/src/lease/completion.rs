@@ -96,6 +96,7 @@ erased_trait! {
             self.handler.ignores(message) || self.handler.circuit_breaker_ignores(message)
         }
         fn routes(&self) -> Option<Vec<String>> { self.handler.routes() }
+        fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { self.handler.check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             self.handler.has_route(event_type, version)
         }

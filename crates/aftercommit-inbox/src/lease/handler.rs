@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use aftercommit_core::{Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
@@ -10,6 +10,7 @@ use super::Lease;
 use crate::function::result::{Success, convert};
 use crate::handler::Handled;
 use crate::handler::decode::json;
+use crate::handler::routes::unrouted;
 use crate::store::InboxStore;
 
 /// Handles one message under a [`Lease`]. [`LeaseRouter`](super::LeaseRouter) creates one from functions.
@@ -43,6 +44,14 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     /// As [`Handler::routes`](crate::Handler::routes).
     fn routes(&self) -> Option<Vec<String>> {
         None
+    }
+
+    /// As [`Handler::check_routes`](crate::Handler::check_routes).
+    ///
+    /// # Errors
+    /// As [`Handler::check_routes`](crate::Handler::check_routes).
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Ok(())
     }
 
     /// As [`Handler::has_route`](crate::Handler::has_route).
@@ -90,11 +99,10 @@ pub struct Leased<T, F> {
     body: PhantomData<fn() -> T>,
 }
 
-/// Creates a lease handler from an async function that takes the JSON body as a `T`. **It is called for every event type**, so
-/// use it for messages without one, or in a [`LeaseRouter`](super::LeaseRouter).
+/// Creates a lease handler from an async function that takes the JSON body as a `T`. It does not select by event type, so a
+/// consumer starts with it only in a [`LeaseRouter`](super::LeaseRouter), or if it [accepts mixed types](crate::Consumer::accept_mixed_types).
 ///
 /// A body that does not decode is poison. The function returns `()` or [`Handled`], and any error that converts into a [`Failure`].
-/// Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
 ///
 /// ```
 /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
@@ -129,6 +137,10 @@ where
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         json::<T>(message).map(drop)
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        Err(unrouted::<T>("route it with LeaseRouter::event or on_type"))
     }
 
     async fn handle(&self, lease: &Lease) -> Result<Handled, Failure> {

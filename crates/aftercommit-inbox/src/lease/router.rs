@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::error::Error;
 
-use aftercommit_core::{EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
 use async_trait::async_trait;
 
 use super::{Lease, LeaseHandler};
@@ -46,7 +46,7 @@ impl<S: InboxStore, X: 'static> LeaseRouter<S, X> {
     /// Creates a router without routes.
     #[must_use]
     pub fn new() -> Self {
-        Self(Routes::new("give each its own consumer"))
+        Self(Routes::new("give each its own consumer, because a LeaseRouter has no `also`"))
     }
 
     /// Routes the type and version of `E` to an `async fn(&E, Lease[, &State])`, as [`Router::event`](crate::Router::event) does.
@@ -172,8 +172,11 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
     }
 
     fn routes(&self) -> Option<Vec<String>> {
-        self.0.warn_of_replaced();
         Some(self.0.describe())
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        self.0.check()
     }
 
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {

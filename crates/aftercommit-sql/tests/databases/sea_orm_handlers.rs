@@ -174,7 +174,8 @@ async fn entities_work_in_handlers_and_spawned_tasks() {
     let database = Database::sqlite().await;
     let harness = Harness::new(&database, billing_orders().failures_in_database()).await;
     harness.send([aftercommit_core::Message::new("1").with_id("a")]).await;
-    let running = harness.start(Consumer::new(database.other_store().await, typed_fn(save))).await;
+    let running =
+        harness.start(Consumer::new(database.other_store().await, typed_fn(save)).accept_mixed_types()).await;
     harness.expect(1, &[]).await;
     stop(running).await;
 
@@ -261,7 +262,10 @@ async fn deadlock_in_a_nested_transaction_spends_no_attempt() {
     let state =
         std::sync::Arc::new(State { schema, both_locked: Barrier::new(2), calls: AtomicUsize::new(0) });
     let running = harness
-        .start(Consumer::new(database.other_store().await, typed_fn(lock_both).with_state(state.clone())))
+        .start(
+            Consumer::new(database.other_store().await, typed_fn(lock_both).with_state(state.clone()))
+                .accept_mixed_types(),
+        )
         .await;
     harness.expect(2, &[]).await;
     stop(running).await;

@@ -12,7 +12,7 @@ use aftercommit::Service;
 use aftercommit_core::{BoxError, Destination, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
-use aftercommit_inbox::{Handled, typed_fn};
+use aftercommit_inbox::{Consumer, Handled, typed_fn};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
@@ -69,7 +69,7 @@ impl Shop {
     }
 
     async fn service(&self, broker: &str) -> Service<PgInbox> {
-        self.without_consumers(broker).await.consumer(self.orders(), typed_fn(handle))
+        self.without_consumers(broker).await.consumer_with(self.orders(), consumer)
     }
 
     /// Each instance has its own pool.
@@ -146,4 +146,8 @@ async fn produce(store: PgInbox, topic: String, rounds: Arc<AtomicU32>, stop: Ca
             rounds.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+fn consumer(store: PgInbox) -> Consumer<PgInbox> {
+    Consumer::new(store, typed_fn(handle)).accept_mixed_types()
 }

@@ -36,7 +36,7 @@ pub(crate) async fn start(
     let inbox = inbox(db)?;
     // Many retries, because being frozen in the handler spends an attempt.
     let retry = RetryPolicy::new(vec![Duration::from_millis(200); 50])?.blocking_keys();
-    let consumer = Consumer::new(inbox, handler).lanes(3).max_batch(20);
+    let consumer = Consumer::new(inbox, handler).accept_mixed_types().lanes(3).max_batch(20);
     consumer.start(broker, subscription.clone().with_retry(retry)).await
 }
 

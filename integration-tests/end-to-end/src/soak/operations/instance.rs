@@ -118,6 +118,7 @@ async fn consume<S: InboxStore<Connection: Statements>>(
         // The other brokers have their ordered mode from the URL or the queue.
         subscription.requires_order = broker.product() == "pgqueue";
         let running = Consumer::new(store(), handler)
+            .accept_mixed_types()
             .circuit_breaker()
             .retention(RETENTION)
             .start(broker, subscription)

@@ -146,7 +146,8 @@ async fn sequences_per_source_continue_under_the_name_of_the_queue() {
     let mut shop = Shop::open(new_schema()).await;
     let service = async |broker: &str| {
         let handler = sequenced(shop.store.clone(), &shop.orders().consumer, typed_fn(handle));
-        shop.without_consumers(broker).await.consumer(shop.orders(), handler.per_source())
+        let consumer = |store| Consumer::new(store, handler.per_source()).accept_mixed_types();
+        shop.without_consumers(broker).await.consumer_with(shop.orders(), consumer)
     };
     // The queue keeps its name in the first move, and becomes the topic in the second.
     let brokers = [shop.url.clone(), new_schema(), Product::Kafka.url("")];
@@ -173,7 +174,7 @@ async fn topic_cannot_be_renamed_during_a_move() {
     let renamed = || {
         let purchases = Subscription::topic("shipping", "purchases").unwrap().ordered();
         let service = aftercommit::Service::new(shop.store.clone(), &new);
-        service.consumer(purchases, typed_fn(handle)).shutdown_on(std::future::pending())
+        service.consumer_with(purchases, super::consumer).shutdown_on(std::future::pending())
     };
     for service in [renamed(), renamed().previous_broker(&old)] {
         let error = timeout(TIMEOUT, service.run()).await.unwrap().unwrap_err();
@@ -198,7 +199,7 @@ async fn instance_that_reaches_the_old_queue_late_keeps_no_other_from_starting()
     Instance::start(shop.service(&new).await.previous_broker(&old)).await.stop().await;
 
     let queues = Vec::from_iter(late.queues().map(|(_, queue)| queue.clone()));
-    let consumer = Consumer::new(shop.store.clone(), typed_fn(handle));
+    let consumer = super::consumer(shop.store.clone());
     let draining = consumer.start_all(previous, queues).await.unwrap();
     let moved = Instance::start(shop.service(&new).await).await;
     shop.expect_each_event_once_in_order().await;
@@ -236,7 +237,7 @@ async fn move_without_a_service_leaves_the_record_of_the_new_source() {
     let change = BrokerMove::plan(&shop.store, &new, Some(Arc::clone(&old)), &orders).await.unwrap().unwrap();
     new.declare(&orders[0]).await.unwrap();
     let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
-    let draining = Consumer::new(shop.store.clone(), typed_fn(handle)).start_all(old, queues).await.unwrap();
+    let draining = super::consumer(shop.store.clone()).start_all(old, queues).await.unwrap();
     let has_left = timeout(TIMEOUT, change.run(Some(draining), std::future::pending(), || ())).await;
     assert!(has_left.unwrap().unwrap());
 

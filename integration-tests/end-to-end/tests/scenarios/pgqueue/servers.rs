@@ -54,8 +54,7 @@ async fn leases_are_renewed_while_handlers_hold_the_whole_pool() {
     let store = aftercommit_sql::PgInbox::connect(&node.url()).await.unwrap();
     let orders = aftercommit_core::Subscription::topic("shipping", &shop.topic).unwrap().ordered();
     let service = aftercommit::Service::new(store.clone(), format!("{}?visibility=3", node.url()));
-    let instance =
-        Instance::start(service.consumer(orders, aftercommit_inbox::typed_fn(super::handle))).await;
+    let instance = Instance::start(service.consumer_with(orders, super::consumer)).await;
     let relay = Instance::start(aftercommit::Service::new(shop.store.clone(), node.url()).relay()).await;
     shop.expect_progress().await;
 
