@@ -58,11 +58,9 @@ pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CommandError> {
         }
     }
     .await;
-    let time_zone = database.backend().time_zone_warning().await;
     database.close().await;
     let (config, mut warnings) = written?;
     warnings.extend(format.is_avro.then(|| AVRO_ADVICE.to_owned()));
-    warnings.extend(time_zone.map_err(CommandError::context("failed to read the server's time zone"))?);
     let file = if let Some(path) = &args.output {
         let name = path.display().to_string();
         let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(config.as_bytes()));

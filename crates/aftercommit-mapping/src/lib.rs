@@ -13,6 +13,7 @@ mod reused_ids;
 pub mod schema;
 pub mod source;
 mod value;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -29,6 +30,7 @@ use self::reader::Reader;
 pub use self::reader::scaled;
 pub use self::reused_ids::ReusedIds;
 pub use self::value::{MAX_QUOTED, Value};
+pub use self::versions::{FIRST_VERSION, Versions};
 use crate::parameter::{Kind, Parameter};
 use crate::source::{Part, Source};
 
@@ -46,7 +48,7 @@ pub struct Mapping<S> {
     pub tombstone: Option<String>,
     /// The parts of the ordering key; empty for the message's own.
     pub key: Vec<Source>,
-    /// Each event type has at most one.
+    /// Each version of an event type has at most one.
     pub routes: Vec<Route<S>>,
     /// It precedes every other step.
     pub decoder: Decoder,
@@ -68,6 +70,8 @@ pub struct Used {
 pub struct Route<S> {
     /// They may include [`ANY_TYPE`].
     pub event_types: Vec<String>,
+    /// The schema versions of those types that it takes.
+    pub versions: Versions,
     /// The values that the statements bind.
     pub parameters: Vec<Parameter>,
     /// Empty if the messages are skipped or posted.
@@ -109,7 +113,20 @@ pub struct Mapped {
 }
 
 impl<S: Clone + Send + Sync + 'static> Mapping<S> {
-    /// The index of an event type's route.
+    /// The index of the route for an event type and schema version. An unknown version of a named type does not go to [`ANY_TYPE`].
+    pub fn route_of_version(&self, event_type: Option<&str>, version: Option<&str>) -> Result<usize, String> {
+        let first = &self.routes[self.route(event_type)?];
+        let name = event_type.filter(|_| self.names(event_type)).unwrap_or(ANY_TYPE);
+        let version = version.unwrap_or(FIRST_VERSION);
+        let is_of_type = |route: &Route<S>| route.event_types.iter().any(|it| it == name);
+        let mut routes = self.routes.iter();
+        let named = routes.clone().position(|route| is_of_type(route) && route.versions.has(version));
+        named
+            .or_else(|| routes.position(|route| is_of_type(route) && route.versions == Versions::Any))
+            .ok_or_else(|| first.versions.unknown(name, version))
+    }
+
+    /// The index of an event type's first route, whatever its versions.
     pub fn route(&self, event_type: Option<&str>) -> Result<usize, String> {
         let find =
             |name: &str| self.routes.iter().position(|route| route.event_types.iter().any(|it| it == name));
@@ -169,7 +186,8 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         let id = needs_id.then(|| self.read_id(&reader, message)).transpose();
         reader.id = id.clone().unwrap_or_default();
         let route = event_type.and_then(|event_type| {
-            self.route(event_type.as_deref()).map_err(|error| match &self.tombstone {
+            let version = message.schema_version.as_deref();
+            self.route_of_version(event_type.as_deref(), version).map_err(|error| match &self.tombstone {
                 None if reader.is_tombstone() => {
                     format!("{error}; it has no body, and `tombstone` gives such messages a type")
                 }

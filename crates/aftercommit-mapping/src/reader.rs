@@ -187,7 +187,9 @@ impl<'a> Reader<'a> {
             Part::Id => self.id.as_ref().map(|id| id.as_str().as_bytes()),
             Part::Type => self.event_type.as_deref().map(str::as_bytes),
             // The same default as in a router.
-            Part::SchemaVersion => Some(message.schema_version.as_deref().unwrap_or("1").as_bytes()),
+            Part::SchemaVersion => {
+                Some(message.schema_version.as_deref().unwrap_or(crate::FIRST_VERSION).as_bytes())
+            }
             Part::Header(name) => match message.headers.get(name) {
                 None | Some(HeaderValue::Null) => None,
                 Some(HeaderValue::Text(bytes) | HeaderValue::Bytes(bytes)) => Some(&bytes[..]),

@@ -10,6 +10,8 @@ pub use crate::dialect::postgres::PgSession;
 pub use crate::dialect::postgres::notifier::PgNotifier;
 #[cfg(feature = "sqlx-sqlite")]
 pub use crate::dialect::sqlite::SqliteSession;
+#[cfg(feature = "_database")]
+pub use crate::event_versions::{EventVersion, EventVersions};
 #[cfg(feature = "sqlx-mysql")]
 pub use crate::url::mysql_server;
 #[cfg(feature = "sqlx-postgres")]

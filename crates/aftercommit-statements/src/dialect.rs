@@ -18,6 +18,11 @@ pub(super) trait Dialect: InboxStore + Clone {
     /// What the statements of one message share.
     type Context: Default + Send;
 
+    /// Whether statements run in a zone other than UTC that release 0.4.0 would not have used.
+    fn has_implied_time_zone(&self) -> bool {
+        false
+    }
+
     async fn setup(&self, _: &Mapping) -> Result<Self::Setup, sqlx::Error> {
         Ok(Self::Setup::default())
     }

@@ -135,11 +135,8 @@ impl<S: Dialect> SqlHandler<S> {
                 Ok(rows) => rows,
                 Err(error) => return Err(self.failure(db, route, statement, (slot, &prepared), error).await),
             };
-            if rows == 0 && statement.requires_row {
-                let at = &statement.at;
-                return Err(Failure::transient(format!(
-                    "no row was affected, but require_row is set (the statement at {at})"
-                )));
+            if rows == 0 && statement.requires_row() {
+                return Err(no_row(statement));
             }
             ran(statement, rows);
         }
@@ -190,6 +187,18 @@ impl<S: Dialect> SqlHandler<S> {
     }
 }
 
+/// It is retried, because another message may still create the row.
+fn no_row(statement: &Statement) -> Failure {
+    let at = &statement.at;
+    Failure::transient(if statement.requires_row_by_default() {
+        format!(
+            "the UPDATE matched no row (the statement at {at}); if that is expected, add require_row = false"
+        )
+    } else {
+        format!("no row was affected, but require_row is set (the statement at {at})")
+    })
+}
+
 /// PostgreSQL reads 1700001201 as 1 December of the year 170000. Up to eight digits are a date in ISO 8601's basic format.
 pub(super) fn refuse_epoch_times(
     route: &Route,
@@ -216,8 +225,8 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
         Some(self.mapping.describe_routes())
     }
 
-    fn has_route(&self, event_type: Option<&str>, _version: Option<&str>) -> bool {
-        self.mapping.route(event_type).is_ok()
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.mapping.route_of_version(event_type, version).is_ok()
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {

@@ -9,6 +9,8 @@
     allow(unused, reason = "without a database, statements are only parsed")
 )]
 
+#[cfg(feature = "_database")]
+mod choices;
 mod converter;
 #[cfg(feature = "_database")]
 mod dialect;
@@ -28,6 +30,7 @@ mod statement;
 #[cfg(feature = "_database")]
 mod store;
 mod syntax;
+mod update;
 
 pub use converter::install as install_mapping;
 pub use effects::{Effects, Totals};
@@ -36,6 +39,7 @@ pub use statement::{Statement, mysql_error, other_row_error, parse};
 #[cfg(feature = "_database")]
 pub use store::{DryRun, Ran, StatementStore};
 pub use syntax::Syntax;
+pub use update::Update;
 
 /// A mapping whose routes run statements.
 pub type Mapping = aftercommit_mapping::Mapping<Statement>;

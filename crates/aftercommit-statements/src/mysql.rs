@@ -33,7 +33,7 @@ use futures_util::TryStreamExt as _;
 use self::argument::{Argument, Types};
 use self::decimal::Decimals;
 use self::placeholders::Slot;
-pub use self::session::{reconnect_for, time_zone_warning};
+pub use self::session::reconnect_for;
 use self::times::{Local, Zone};
 use super::dialect::{Cause, Dialect, Prepared};
 use super::insert::Insert;
@@ -98,6 +98,10 @@ pub(super) struct Context {
 impl Dialect for MySqlInbox {
     type Setup = Setup;
     type Context = Context;
+
+    fn has_implied_time_zone(&self) -> bool {
+        self.is_in_implied_time_zone()
+    }
 
     async fn setup(&self, mapping: &Mapping) -> Result<Setup, sqlx::Error> {
         let statements = Vec::from_iter(mapping.routes.iter().flat_map(|route| route.statements.clone()));

@@ -7,6 +7,7 @@ use aftercommit_diagnostics::command::CommandError;
 use super::invisible;
 use super::location::Location;
 use super::syntax::{Syntax, Token, is_word};
+use super::update::Update;
 
 /// Other statements could end the transaction, or take effect when they are only prepared.
 const ALLOWED: [&str; 8] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "SELECT", "WITH", "CALL"];
@@ -21,8 +22,10 @@ pub struct Statement {
     pieces: Vec<String>,
     /// For each occurrence of a parameter, its index in the route.
     pub parameters: Vec<usize>,
-    /// Whether it fails if it affects no row.
-    pub requires_row: bool,
+    /// The file's `require_row`, if it states one.
+    pub require_row: Option<bool>,
+    /// Whether it updates rows.
+    pub update: Update,
     /// Where it starts.
     pub at: Location,
     outbox: OutboxUse,
@@ -42,6 +45,17 @@ impl Statement {
     /// Its first word, in upper case.
     pub fn keyword(&self) -> String {
         self.pieces[0].chars().take_while(char::is_ascii_alphabetic).collect::<String>().to_ascii_uppercase()
+    }
+
+    /// Whether it fails if it affects no row. By default only an UPDATE does, because its message would be lost.
+    #[must_use]
+    pub fn requires_row(&self) -> bool {
+        self.require_row.unwrap_or(self.update == Update::Main)
+    }
+
+    /// Whether it requires a row although the file does not say so.
+    pub(crate) fn requires_row_by_default(&self) -> bool {
+        self.require_row.is_none() && self.requires_row()
     }
 
     /// A procedure reports no number of rows.
@@ -138,7 +152,8 @@ pub fn parse(
                 open = Some(Statement {
                     pieces: vec![text.to_owned()],
                     parameters: Vec::new(),
-                    requires_row: false,
+                    require_row: None,
+                    update: Update::No,
                     at: at.clone(),
                     outbox: OutboxUse::default(),
                 });
@@ -174,6 +189,7 @@ pub fn parse(
     statements.extend(open);
     for statement in &mut statements {
         statement.outbox = OutboxUse::of(statement, syntax);
+        statement.update = Update::of(&syntax.tokens(&statement.render(|_| " ".to_owned())));
     }
     if statements.is_empty() {
         return Err(start.error("there is no statement; to skip these messages, write sql = []"));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit::core::ConsumerName;
+use aftercommit::core::driver::Choice;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::driver::Session as _;
 use aftercommit::{Consumer, FailureClass};
@@ -13,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::dialect::Dialect;
 use crate::handler::{self, BuildConsumer, SqlHandler};
-use crate::{Effects, Mapping, Route, Statement, converter};
+use crate::{Effects, Mapping, Route, Statement, choices, converter};
 
 /// A database that runs statements. Each method prepares them, and fails if the database refuses one or is unavailable.
 ///
@@ -35,6 +36,11 @@ pub trait StatementStore: InboxStore {
     ) -> Result<Consumer<Self>, CommandError>
     where
         Self: Sized;
+
+    /// Returns the settings that a consumer recorded by release 0.4.0 must state, because their defaults could fail its messages or
+    /// change what it stores: `require_row` of an UPDATE, MySQL's time zone, and a table's `version`. It prepares nothing, and may
+    /// read the whole outbox.
+    async fn unstated_choices(&self, mapping: &Mapping) -> Result<Vec<Choice>, CommandError>;
 
     /// Begins a transaction for sample messages.
     async fn dry_run(&self, mapping: &Arc<Mapping>) -> Result<Box<dyn DryRun>, CommandError>;
@@ -79,6 +85,10 @@ macro_rules! statement_store {
                 effects: Arc<Effects>,
             ) -> Result<Consumer<Self>, CommandError> {
                 Ok(consumer(SqlHandler::prepare(self, mapping).await?, name, max_batch, effects))
+            }
+
+            async fn unstated_choices(&self, mapping: &Mapping) -> Result<Vec<Choice>, CommandError> {
+                choices::unstated(self, mapping).await
             }
 
             async fn dry_run(&self, mapping: &Arc<Mapping>) -> Result<Box<dyn DryRun>, CommandError> {

@@ -1,15 +1,30 @@
 //! The tables under `on`: each event type's statements and parameters, or its endpoint.
 
 use aftercommit_diagnostics::command::CommandError;
-use aftercommit_mapping::ANY_TYPE;
 use aftercommit_mapping::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
 use aftercommit_mapping::source::Source;
-use aftercommit_statements::Route;
-use aftercommit_statements::{Statement, Syntax};
+use aftercommit_mapping::{ANY_TYPE, Versions};
+use aftercommit_statements::{Route, Statement, Syntax, Update};
 
 use super::post_keys::{ENDPOINT_KEYS, refuse_stray};
 use super::read::FILE_KEYS;
 use super::table::{Entry, flag};
+
+/// The value of `version` that stands for all of them.
+const ANY_VERSION: &str = "*";
+
+/// The tables under `on`. With `[[on.NAME]]`, an event type has several.
+pub(super) fn tables<'a>(on: &Entry<'a>) -> Result<Vec<Entry<'a>>, CommandError> {
+    let mut tables = Vec::new();
+    for entry in on.entries()? {
+        let items = entry.items();
+        if items.is_empty() {
+            return Err(entry.at.error("expected a table; to skip these messages, give it sql = []"));
+        }
+        tables.extend(items);
+    }
+    Ok(tables)
+}
 
 /// Without a database, as in `publish`, the statements are not run and may have any syntax.
 pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Vec<Route>, CommandError> {
@@ -20,11 +35,15 @@ pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Ve
     let mut routes: Vec<Route> = Vec::new();
     for entry in entries {
         let route = route(entry, syntax)?;
-        let is_taken = |name: &&String| routes.iter().any(|other| other.event_types.contains(name));
+        let is_taken = |name: &&String| {
+            routes
+                .iter()
+                .any(|other| other.event_types.contains(name) && other.versions.overlaps(&route.versions))
+        };
         if let Some(name) = route.event_types.iter().find(is_taken) {
-            return Err(entry
-                .at
-                .error(format!("the event type {name:?} has two tables; remove it from one")));
+            return Err(entry.at.error(format!(
+                "the event type {name:?} has two tables; remove it from one, or give each its own `version`"
+            )));
         }
         let has_statements = |route: &Route| !route.statements.is_empty();
         let is_mixed = routes.iter().any(|other| {
@@ -63,18 +82,27 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
     if let Some(inner) = entry.entries()?.iter().find(is_file_key) {
         return Err(inner.at.error("it applies to the whole file; move it above the first table"));
     }
-    let ([sql, params, also, require_row, post], of_endpoint) =
-        entry.keys_with(["sql", "params", "also", "require_row", "post"], ENDPOINT_KEYS)?;
+    let ([sql, params, also, require_row, post, version], of_endpoint) =
+        entry.keys_with(["sql", "params", "also", "require_row", "post", "version"], ENDPOINT_KEYS)?;
     for other in also.iter().flat_map(Entry::items) {
         event_types.push(other.parse(event_type)?);
     }
+    let versions = version.as_ref().map(versions).transpose()?;
     if post.is_some() {
         if let Some(entry) = sql.or(params).or(require_row) {
             return Err(entry
                 .at
                 .error("it cannot be beside `post`, which sends the whole message; remove one of the two"));
         }
-        return Ok(Route { event_types, parameters: Vec::new(), statements: Vec::new(), is_posted: true });
+        // The application gets the version in a header.
+        let versions = versions.unwrap_or(Versions::Any);
+        return Ok(Route {
+            event_types,
+            versions,
+            parameters: Vec::new(),
+            statements: Vec::new(),
+            is_posted: true,
+        });
     }
     let sql = sql.ok_or_else(|| {
         entry.missing(
@@ -86,7 +114,7 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
     let declared = params.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
     let parameters = declared.iter().map(parameter).collect::<Result<Vec<_>, _>>()?;
     let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
-    let require_row = flag(require_row, false)?;
+    let require_row = require_row.as_ref().map(Entry::boolean).transpose()?;
     let statements = sql.items().into_iter().map(|item| statements(item, &names, require_row, syntax));
     let statements = statements.collect::<Result<Vec<_>, _>>()?.concat();
     let is_used = |index: usize| statements.iter().any(|statement| statement.parameters.contains(&index));
@@ -95,30 +123,54 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
             .at
             .error(format!("no statement uses :{}; correct the name or remove it", unused.name)));
     }
-    Ok(Route { event_types, parameters, statements, is_posted: false })
+    let implied = if statements.is_empty() { Versions::Any } else { Versions::implied_by(&parameters) };
+    Ok(Route { event_types, versions: versions.unwrap_or(implied), parameters, statements, is_posted: false })
+}
+
+/// A version is a number, or a string for a producer that writes `1.0` or `v2`.
+fn versions(entry: &Entry<'_>) -> Result<Versions, CommandError> {
+    let mut names = Vec::new();
+    for item in entry.items() {
+        names.push(if item.is_integer() {
+            item.integer(0..=i32::MAX)?.to_string()
+        } else {
+            item.text()?.to_owned()
+        });
+    }
+    if names.is_empty() {
+        return Err(entry.at.error("expected at least one version, or \"*\" for all"));
+    }
+    Ok(if names.iter().any(|name| name == ANY_VERSION) { Versions::Any } else { Versions::Named(names) })
 }
 
 /// An item of `sql` is a string, or a table that has its own `require_row`.
 fn statements(
     item: Entry<'_>,
     names: &[&str],
-    require_row: bool,
+    require_row: Option<bool>,
     syntax: Syntax,
 ) -> Result<Vec<Statement>, CommandError> {
-    let (sql, requires_row) = if item.is_table() {
+    let (sql, require_row) = if item.is_table() {
         let [sql, own] = item.keys(["sql", "require_row"])?;
-        (sql.ok_or_else(|| item.missing("sql", "\"UPDATE …\""))?, flag(own, require_row)?)
+        let own = own.as_ref().map(Entry::boolean).transpose()?;
+        (sql.ok_or_else(|| item.missing("sql", "\"UPDATE …\""))?, own.or(require_row))
     } else {
         (item, require_row)
     };
     let mut statements = aftercommit_statements::parse(sql.text()?, names, &sql.start_of_text(), syntax)?;
     for statement in &mut statements {
-        if requires_row && statement.is_call() {
+        if require_row == Some(true) && statement.is_call() {
             return Err(statement
                 .at
                 .error("CALL reports no rows; remove require_row, or raise an error in the procedure"));
         }
-        statement.requires_row = requires_row;
+        if require_row.is_none() && statement.update == Update::InWith {
+            return Err(statement.at.error(
+                "the database does not report whether an UPDATE in a WITH clause matches a row; add require_row = true if the \
+                 whole statement must affect or return a row, and otherwise require_row = false",
+            ));
+        }
+        statement.require_row = require_row;
     }
     Ok(statements)
 }
@@ -155,3 +207,6 @@ fn parameter(entry: &Entry<'_>) -> Result<Parameter, CommandError> {
     let (name, source) = (entry.name.to_owned(), source.parse(Source::parse)?);
     Ok(Parameter { name, source, kind, encoding, is_optional: flag(optional, false)?, is_utc, is_guessed })
 }
+
+#[cfg(test)]
+mod tests;

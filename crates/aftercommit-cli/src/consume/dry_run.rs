@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit::core::driver::dead_letter::readable;
+use aftercommit::core::driver::envelope::header::SCHEMA_VERSION;
 use aftercommit::core::driver::inert;
 use aftercommit::core::{MessageId, Origin};
 use aftercommit::{IdSource, Message};
@@ -151,6 +152,8 @@ pub(super) fn message(sample: &Sample, config: &Config, args: &SampleArgs) -> Re
         message.key = Some(Document::parse(body).map_err(|error| error.to_string())?.text(pointer)?.into());
     }
     message.headers = args.header.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+    message.schema_version =
+        args.header.iter().rfind(|(name, _)| name == SCHEMA_VERSION).map(|(_, value)| value.clone());
     message.origin = Origin {
         destination: args.topic.clone().unwrap_or_else(|| config.first().source.clone()),
         routing_key: args.routing_key.clone(),

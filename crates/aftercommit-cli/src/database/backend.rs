@@ -1,7 +1,6 @@
 //! What the commands need from a database beyond its store.
 
 use aftercommit::core::StoreError;
-use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
 use async_trait::async_trait;
 
@@ -33,11 +32,6 @@ pub(crate) trait Backend: Sync {
 
     /// The schema that has the inbox tables, or in which a migration will create them.
     async fn schema_name(&self) -> Result<String, StoreError>;
-
-    /// What to tell the user if statements would run in another time zone than the server's.
-    async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {
-        Ok(None)
-    }
 
     /// Describes who holds the lock that a migration waits for, and how to end that.
     async fn lock_holders(&self) -> String;

@@ -4,10 +4,9 @@ use std::error::Error;
 
 use aftercommit::core::StoreError;
 use aftercommit::sql::MySqlInbox;
-use aftercommit::sql::sqlx;
 use aftercommit_diagnostics::DatabaseKind;
 use aftercommit_diagnostics::command::{CommandError, error_number};
-use aftercommit_statements::mysql::{reconnect_for, time_zone_warning};
+use aftercommit_statements::mysql::reconnect_for;
 use async_trait::async_trait;
 
 use super::Purpose;
@@ -57,7 +56,15 @@ pub(super) async fn connect(
         }
         other => return Ok(other),
     };
-    reconnect_for(&store.statements, inbox, options).await
+    reconnect_for(&store.statements, inbox, options, has_time_zone(url)).await
+}
+
+fn has_time_zone(url: &str) -> bool {
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    query
+        .split('&')
+        .filter_map(|pair| pair.split_once('='))
+        .any(|(key, _)| matches!(key, "timezone" | "time-zone"))
 }
 
 fn is_unknown_time_zone(error: &(dyn Error + 'static)) -> bool {
@@ -85,10 +92,6 @@ impl Backend for MySqlInbox {
 
     async fn schema_name(&self) -> Result<String, StoreError> {
         self.schema().await
-    }
-
-    async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {
-        time_zone_warning(self).await
     }
 
     /// Only `performance_schema` names the holder of a metadata lock, and an application's user cannot read it.

@@ -149,6 +149,7 @@ fn events(fields: &Fields, table: &Table, parameters: &[Parameter<'_>], keys: &[
         ),
         None => "\n# This table takes messages of any type.\n[on.\"*\"]\n".to_owned(),
     };
+    text += "# Other schema versions are dead-lettered. A message without a version has version 1.\nversion = 1\n";
     text + &sql(&statement::upsert(table, parameters, keys))
         + &String::from_iter(parameters.iter().map(entry))
 }

@@ -102,6 +102,8 @@ impl Template {
         let document =
             Document::parse(body.as_deref().unwrap_or(b"null")).map_err(|error| not_json(line, &error))?;
         (message.headers, message.origin) = (self.headers.clone(), self.origin.clone());
+        // PostgreSQL's queue and sqlqueue keep the version outside the headers.
+        message.schema_version = schema_version(&message.headers);
         message.native.set("content_type", "application/json");
         message.event_type = match &self.event_type {
             Some(EventType::Fixed(name)) => Some(name.clone()),
@@ -129,6 +131,11 @@ impl Template {
         self.reused_ids.check(&id, message.event_type.as_deref(), Some(line));
         Ok(message.with_id(id.to_string()))
     }
+}
+
+fn schema_version(headers: &Headers) -> Option<String> {
+    let bytes = headers.get(aftercommit::core::driver::envelope::header::SCHEMA_VERSION)?.as_bytes()?;
+    String::from_utf8(bytes.to_vec()).ok()
 }
 
 /// Sets the type and key that the consumer will find, and returns its id. Fails if it would find no table.

@@ -92,6 +92,7 @@ mod stored;
     feature = "postgres"
 ))]
 mod suite;
+mod table_defaults;
 mod telemetry;
 #[cfg(feature = "full")]
 mod upgrade;

@@ -157,6 +157,7 @@ max_batch = 10
 retry = []
 [on.paid]
 sql = "UPDATE accounts SET id = id WHERE id = :n"
+require_row = false
 params.n.integer = "/n"
 [on.read]
 sql = "SELECT 1 FROM accounts WHERE id = 0"

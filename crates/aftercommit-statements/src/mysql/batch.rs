@@ -56,7 +56,7 @@ impl Batched {
             executions.push(Execution {
                 sql: prepared.mysql.decimals.render(&prepared.sql, &values),
                 arguments: prepared.parameters.iter().copied().zip(arguments).collect(),
-                requires_row: statement.requires_row,
+                requires_row: statement.requires_row(),
                 compares_text: prepared.mysql.compares_text,
             });
         }

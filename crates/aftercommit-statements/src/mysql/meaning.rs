@@ -94,7 +94,19 @@ impl Counted {
                 .any(|at| is(tokens[at], &["UPDATE"]) && (at == 0 || !is(tokens[at - 1], &["FOR"])))
         };
         let reader = statements.iter().find(|it| has(it, |tokens| !row_count_calls(tokens).is_empty()));
-        let required = statements.iter().find(|it| it.requires_row && has(it, updates));
+        let by_default = statements.iter().find(|it| it.requires_row_by_default());
+        if let Some(update) = by_default.filter(|_| reader.is_some() || code.mentions("ROW_COUNT")) {
+            let place = reader.map_or_else(
+                || "in a routine or trigger".to_owned(),
+                |it| format!("at {}:{}", it.at.file, it.at.line),
+            );
+            return Err(update.at.error(format!(
+                "an UPDATE must match a row, ROW_COUNT() {place} counts the rows that it changes, and a connection reports only \
+                 one of the two counts; add require_row = false, and if the row must exist, precede the UPDATE with a \
+                 SELECT … FOR UPDATE that has require_row = true"
+            )));
+        }
+        let required = statements.iter().find(|it| it.requires_row() && has(it, updates));
         Ok(match (reader, required, code.mentions("ROW_COUNT")) {
             (Some(reader), Some(required), _) => {
                 return Err(required.at.error(format!(

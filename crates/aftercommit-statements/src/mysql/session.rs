@@ -8,7 +8,7 @@ use aftercommit_diagnostics::command::{self, CommandError};
 
 use super::code::StoredCode;
 use super::meaning::{Counted, check_pipes};
-use super::zone::Zones;
+use super::zone;
 use crate::Statement;
 
 /// Without these modes, the server truncates or replaces a value that does not fit, with only a warning.
@@ -23,6 +23,8 @@ const COUNTS_MATCHED_ROWS: &str = "because of require_row, ROW_COUNT() in a rout
 
 /// Replaces a store that has these options by one whose connections suit the statements.
 ///
+/// Unless the URL has a time zone, statements run in the server's. Mirrors alone stay in UTC.
+///
 /// # Errors
 ///
 /// The outer error concerns a statement, and the inner one the database.
@@ -34,11 +36,19 @@ pub async fn reconnect_for(
     statements: &[Statement],
     inbox: MySqlInbox,
     options: MySqlInboxOptions,
+    url_has_time_zone: bool,
 ) -> Result<Result<MySqlInbox, StoreError>, CommandError> {
+    let only_mirrors = statements.is_empty();
+    let takes_server_zone = !url_has_time_zone && !only_mirrors;
     let read = async {
-        Ok((Zones::read(inbox.pool()).await?, StoredCode::reachable_from(inbox.pool(), statements).await?))
+        let time_zone = if takes_server_zone {
+            zone::of_server(inbox.pool()).await?
+        } else {
+            zone::of_sessions(inbox.pool()).await?
+        };
+        Ok((time_zone, StoredCode::reachable_from(inbox.pool(), statements).await?))
     };
-    let (zones, code) = match read.await {
+    let (time_zone, code) = match read.await {
         Ok(read) => read,
         Err::<_, sqlx::Error>(error) => {
             let fault = inbox.classify(&error).unwrap_or(Fault::Refused);
@@ -50,39 +60,24 @@ pub async fn reconnect_for(
     let counted = Counted::for_statements(statements, &code)?;
     let pipes = statements.iter().map(check_pipes).collect::<Result<Vec<_>, _>>()?;
     let counts = (counted == Counted::MatchedAlsoInStoredCode).then(|| COUNTS_MATCHED_ROWS.to_owned());
-    for warning in [zones.warning, counts].into_iter().chain(pipes).flatten() {
+    for warning in [counts].into_iter().chain(pipes).flatten() {
         command::warn(format!("warning: {warning}"));
     }
     // The store leaves sql_mode to the application, which sets it on its own pool.
     let pool = inbox.pool().options().clone();
-    // A config file's own statements keep the server's isolation level.
-    let only_mirrors = statements.is_empty();
     let pool = pool.after_connect(move |connection, _| {
         Box::pin(async move {
+            // A config file's own statements keep the server's isolation level.
             if only_mirrors {
                 connection.execute(READ_COMMITTED).await?;
             }
             connection.execute(STRICT).await.map(drop)
         })
     });
+    let options = options.implied_time_zone(takes_server_zone && time_zone != zone::UTC);
     // Times are converted for the zone that was read, so later connections must not follow a change of the server's.
-    let server = (*inbox.pool().connect_options())
-        .clone()
-        .timezone(zones.session)
-        .found_rows(counted != Counted::Changed);
+    let server =
+        (*inbox.pool().connect_options()).clone().timezone(time_zone).found_rows(counted != Counted::Changed);
     inbox.pool().close().await;
     Ok(Ok(MySqlInbox::with_options(pool.connect_lazy_with(server), options)))
-}
-
-/// What to tell the user if statements would run in another time zone than the server's.
-///
-/// # Errors
-///
-/// If the query fails.
-///
-/// # Cancel safety
-///
-/// Cancel safe: it only reads.
-pub async fn time_zone_warning(inbox: &MySqlInbox) -> Result<Option<String>, sqlx::Error> {
-    Ok(Zones::read(inbox.pool()).await?.warning)
 }

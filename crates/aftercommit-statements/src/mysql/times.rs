@@ -17,6 +17,21 @@ const ZONE: &str = "SELECT CAST(@@time_zone AS char), 0 /*!80019 + 1 */";
 const TIMESTAMP_COLUMNS: &str = "SELECT CAST(column_name AS char) FROM information_schema.columns \
     WHERE table_schema = coalesce(?, database()) AND table_name = ? AND data_type = 'timestamp'";
 
+/// The times that a statement may write in the outbox's tables.
+const OUTBOX_TIMES: [&str; 3] = ["not_before", "occurred_at", "next_attempt_at"];
+
+/// The functions that return a time in the session's zone.
+const LOCAL_CLOCKS: [&str; 8] = [
+    "NOW",
+    "CURRENT_TIMESTAMP",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "SYSDATE",
+    "CURDATE",
+    "CURRENT_DATE",
+    "FROM_UNIXTIME",
+];
+
 const DEBEZIUM_ROWS: [&str; 4] = ["/after/", "/before/", "/payload/after/", "/payload/before/"];
 
 #[derive(Clone, Copy)]
@@ -108,6 +123,13 @@ impl Zone {
 
     /// Refuses a time for which the session's zone is probably wrong, unless the config file decides with `utc`.
     pub(super) fn check(self, statement: &Statement, parameters: &[Parameter]) -> Result<(), sqlx::Error> {
+        if !self.is_utc() && writes_local_time_to_outbox(statement) {
+            return Err(sqlx::Error::InvalidArgument(
+                "it reads the clock in the session's time zone, but the outbox's times are in UTC; write UTC_TIMESTAMP(6), or \
+                 convert the time with CONVERT_TZ(…, @@time_zone, '+00:00')"
+                    .to_owned(),
+            ));
+        }
         let used = statement.parameters.iter().map(|index| &parameters[*index]);
         for parameter in used.filter(|it| !self.is_utc() && is_time(it) && it.is_utc.is_none()) {
             let pointer = parameter.source.pointer.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -149,6 +171,14 @@ impl Zone {
         }
         Ok(statement.is_call())
     }
+}
+
+/// Whether it names one of the outbox's times, and has a local clock that it does not convert.
+fn writes_local_time_to_outbox(statement: &Statement) -> bool {
+    let sql = sql_of(statement);
+    let tokens = Syntax::MySql.tokens(&sql);
+    let has = |words: &[&str]| tokens.iter().any(|token| is(token.trim_matches('`'), words));
+    statement.changes_events() && has(&OUTBOX_TIMES) && has(&LOCAL_CLOCKS) && !has(&["CONVERT_TZ"])
 }
 
 /// The zone's offset at this second, and whether the server reads the local time back as that second. MySQL rounds a fraction on the

@@ -84,7 +84,7 @@ pub(super) fn code(
     } else {
         "GET DIAGNOSTICS aftercommit_rows = ROW_COUNT"
     };
-    let no_row = if statement.requires_row { "ELSE RAISE EXCEPTION 'no row was affected';" } else { "" };
+    let no_row = if statement.requires_row() { "ELSE RAISE EXCEPTION 'no row was affected';" } else { "" };
     // The statement may end with a comment.
     format!(
         "DECLARE {} BEGIN {run}\n; {count}; IF aftercommit_rows > 0 THEN aftercommit_effect := '1'; {no_row} END IF; END;\n",

@@ -24,7 +24,7 @@ on_both_servers!(
 
 /// A URL's query, and the statement that gives the client the same session.
 const URLS: [(&str, &str); 5] = [
-    ("", "SET time_zone = '+00:00'"),
+    ("", "DO 0"),
     ("?timezone=server&statement-cache-capacity=0&ssl-mode=preferred", "DO 0"),
     ("?timezone=+05:45&charset=latin1", "SET time_zone = '+05:45', NAMES utf8mb4 COLLATE utf8mb4_general_ci"),
     (

@@ -42,10 +42,6 @@ fn statements(url: &str) {
     ] {
         check(sql).expect_prints(2, &["c.toml:6: ", expected]);
     }
-    let local = format!("{url}?timezone=%2B02:00");
-    job.home
-        .run(&["consume", "--config", "c.toml", "--check", "--database", &local])
-        .expect_prints(2, &["the time zone +02:00", "'m'"]);
     assert_eq!(job.rows("SHOW TABLES"), ["old one", "t"]);
 }
 

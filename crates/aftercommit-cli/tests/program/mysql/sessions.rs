@@ -41,7 +41,7 @@ const SKUS: [&str; 5] = ["unknown", "a", "unknown", "b", "a"];
 
 fn compare(url: &str, schema: &str, script: &str) {
     let config = format!(
-        "id = '/n'\nmax_batch = 100\n{SETTLING}[on.'*']\nsql = {}\nparams = {{ n.integer = '/n', sku.text = '/sku' }}",
+        "id = '/n'\nmax_batch = 100\n{SETTLING}[on.'*']\nrequire_row = false\nsql = {}\nparams = {{ n.integer = '/n', sku.text = '/sku' }}",
         json!(script)
     );
     let done = "SELECT concat_ws(' ', n, value) FROM done ORDER BY n";
@@ -93,6 +93,16 @@ fn meanings(url: &str) {
         ),
         ("'DELETE FROM stock WHERE sku = :sku || n = 0'".to_owned(), 2, &["write OR"]),
         (required.to_owned(), 0, &[": 1 row"]),
+        (
+            "'UPDATE stock SET n = 0 WHERE sku = :sku; SELECT ROW_COUNT()'".to_owned(),
+            2,
+            &["require_row = false"],
+        ),
+        (
+            "'UPDATE stock SET n = 0; CALL take(1, :sku)'".to_owned(),
+            2,
+            &["in a routine", "require_row = false"],
+        ),
         (format!("[{required}, 'SELECT ROW_COUNT()']"), 2, &["move require_row to a SELECT"]),
         (format!("[{required}, 'CALL take(1, :sku)']"), 0, &["ROW_COUNT() in a routine"]),
     ] {

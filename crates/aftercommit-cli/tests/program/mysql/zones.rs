@@ -42,8 +42,8 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
     node.sql(BERLIN).unwrap();
     let is_mysql = flavor.actual().unwrap() == Flavor::MySql;
     for (query, clocks, differs) in [
-        ("", &["12-31 00:00", "07-01 10:00", "10-25 00:30", "10-25 01:30"][..], true),
-        ("?timezone=server", &["12-31 08:00", "07-01 18:00", "10-25 08:30", "10-25 09:30"], false),
+        ("?timezone=UTC", &["12-31 00:00", "07-01 10:00", "10-25 00:30", "10-25 01:30"][..], true),
+        ("", &["12-31 08:00", "07-01 18:00", "10-25 08:30", "10-25 09:30"], false),
         ("?timezone=Europe/Berlin", &["07-01 12:00", "10-25 02:30", "10-25 02:30"], true),
     ] {
         let (url, is_named) = (format!("{}{query}", node.url()), query.contains('/'));
@@ -52,7 +52,7 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
         let lines = TIMES
             .iter()
             .flat_map(|n| ["clock", "instant"].map(|kind| json!({ "type": kind, "n": n }).to_string()));
-        let log = consume(&job, lines.collect());
+        consume(&job, lines.collect());
         assert_eq!(
             job.rows("SELECT date_format(at, '%m-%d %H:%i') FROM clocks ORDER BY n"),
             clocks,
@@ -79,15 +79,6 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
             [["0"], ["0"]]
         );
         assert_eq!(hours("created", "clocks") == ["8"], !differs, "{query}");
-
-        job.home.write("sample.json", r#"{"n":1}"#);
-        let init = job
-            .home
-            .run(&["init", "--sample", "sample.json", "--table", "clocks", "--database", &url])
-            .expect(0);
-        for printed in [log, init.err] {
-            assert_eq!(printed.contains("the server's is +08:00"), differs, "{printed}");
-        }
         empty(&node.url());
     }
 
@@ -96,9 +87,16 @@ fn times_follow_the_urls_zone(flavor: Flavor) {
         "[on.'*']\nsql = 'INSERT INTO clocks (at) VALUES (:at)'\nparams.at.epoch_millis = '/after/at'";
     let mut job = Job::new(Some(node.url()), SCHEMA, mirror);
     job.home.write("sample.json", r#"{"after":{"at":0}}"#);
+    try_samples(&job, "c.toml", &[]).expect_prints(2, &["add utc = true"]);
+    job.database = format!("{}?timezone=UTC", node.url());
     try_samples(&job, "c.toml", &[]).expect(0);
     for (zone, advice) in [("server", "add utc = true"), ("Mars/Olympus", "mysql_tzinfo_to_sql")] {
         job.database = format!("{}?timezone={zone}", node.url());
         try_samples(&job, "c.toml", &[]).expect_prints(2, &[advice]);
     }
+
+    job.database = node.url();
+    job.home.migrate(&job.database);
+    job.configure("[on.'*']\nsql = 'INSERT INTO outbox_scheduled (not_before) VALUES (NOW())'");
+    try_samples(&job, "c.toml", &[]).expect_prints(2, &["write UTC_TIMESTAMP(6)"]);
 }

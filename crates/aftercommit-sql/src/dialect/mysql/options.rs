@@ -23,6 +23,7 @@ pub struct MySqlInboxOptions {
     pub(super) is_plain: bool,
     pub(super) handlers_may_commit: bool,
     pub(super) pool_size: Option<u32>,
+    has_implied_time_zone: bool,
 }
 
 /// Options for a [`MySqlOutbox`](crate::MySqlOutbox). An inbox and an outbox with the same schema and prefix share their tables.
@@ -41,7 +42,17 @@ impl Default for MySqlInboxOptions {
             is_plain: false,
             handlers_may_commit: true,
             pool_size: None,
+            has_implied_time_zone: false,
         }
+    }
+}
+
+impl crate::MySqlInbox {
+    /// For the CLI: what [`MySqlInboxOptions::implied_time_zone`] has recorded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_in_implied_time_zone(&self) -> bool {
+        self.0.options.has_implied_time_zone
     }
 }
 
@@ -142,6 +153,13 @@ impl MySqlInboxOptions {
             return Err(ConfigError::Zero { what: "pool_size" });
         }
         Ok(Self { pool_size: Some(connections.max(MIN_POOL_SIZE)), ..self })
+    }
+
+    /// For the CLI: records that the sessions are in a zone other than UTC, which the URL does not name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn implied_time_zone(self, is_implied: bool) -> Self {
+        Self { has_implied_time_zone: is_implied, ..self }
     }
 
     /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.
