@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, ConfigError};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
-use tracing::debug;
 
-use crate::config::{Config, Sasl};
+use crate::config::Config;
 
 /// Long-lived clients emit statistics, which drive health and `KnownBrokers`.
 pub(crate) const STATISTICS: (&str, &str) = ("statistics.interval.ms", "1000");
@@ -86,9 +85,6 @@ pub(crate) fn check(config: &Config) -> Result<(), BrokerError> {
             let reason = format!("cannot read {}: {error}", file.display());
             return Err(ConfigError::Invalid { what: "a certificate file", reason }.into());
         }
-    }
-    if config.user.is_some() && !config.tls && config.sasl.unwrap_or_default() == Sasl::Plain {
-        debug!("sasl=plain without TLS sends the password unencrypted");
     }
     Ok(())
 }

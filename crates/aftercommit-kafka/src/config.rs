@@ -67,6 +67,7 @@ impl Config {
     /// - Authentication: `sasl` (`plain`, `scram-sha-256`, `scram-sha-512`), `cacertfile`
     ///   ([`with_authority`](Self::with_authority)), `certfile` and `keyfile`
     ///   ([`with_client_certificate`](Self::with_client_certificate)), `keypassword`, and `tokenfile` with the feature `oauth`.
+    ///   Without TLS, connecting with `plain` or a token needs `security.protocol=sasl_plaintext`.
     /// - Names: `client_id`, `group`, `group_instance_id`.
     /// - Choices: `assignor` (`cooperative-sticky`, `range`), `start` (`earliest`, `latest`), `compression` (`none`,
     ///   `gzip`, `snappy`, `lz4`, `zstd`), `accept_short_retention` (`true`, `false`).
@@ -333,8 +334,9 @@ impl Config {
         Ok(self)
     }
 
-    /// Sets the replication factor of declared topics. By default the source topic gets the broker's
-    /// `default.replication.factor`, and retry and dead-letter topics inherit the factor of a replicated source topic.
+    /// Sets the replication factor of declared topics. By default the source topic gets three replicas, fewer on a
+    /// smaller cluster, or the broker's `default.replication.factor` if that is higher. Retry and dead-letter topics inherit
+    /// the factor of a replicated source topic.
     ///
     /// # Errors
     /// [`ConfigError`] for 0 or above 32,767.
@@ -353,8 +355,8 @@ impl Config {
         Ok(self)
     }
 
-    /// Lets a consumer start although retention can delete messages during a restart (default `false`): the source topic keeps
-    /// them for less than a minute, or a retry tier for less than a minute after they are due.
+    /// Lets a consumer start although retention can delete unread messages (default `false`): the source topic keeps them for
+    /// less than a day, or a retry tier for less than a minute after they are due.
     #[must_use]
     pub const fn with_accept_short_retention(mut self, accept: bool) -> Self {
         self.accept_short_retention = accept;

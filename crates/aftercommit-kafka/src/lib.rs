@@ -30,4 +30,12 @@ pub use config::{Assignor, Compression, Config, Sasl, Start};
 pub mod driver {
     pub use crate::client::base as client_config;
     pub use crate::config::properties::setting;
+
+    /// Checks the settings as `connect` does. Call it before creating a client from [`client_config`].
+    ///
+    /// # Errors
+    /// [`ConfigError`](aftercommit_core::ConfigError) if settings conflict, or would send a secret unencrypted.
+    pub fn check_config(config: &crate::Config) -> Result<(), aftercommit_core::ConfigError> {
+        config.check()
+    }
 }

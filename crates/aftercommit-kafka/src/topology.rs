@@ -2,6 +2,7 @@
 
 mod admin;
 mod check;
+mod cluster;
 mod declare;
 mod draining;
 mod findings;

@@ -1,7 +1,7 @@
 /// The SASL authentication mechanism.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sasl {
-    /// PLAIN. Sends the password unencrypted, so use it only with TLS.
+    /// PLAIN. Sends the password itself, so it needs TLS or the property `security.protocol=sasl_plaintext`.
     #[default]
     Plain,
     /// SCRAM-SHA-256.

@@ -1,4 +1,4 @@
-//! Refuses TLS and SASL settings that would be ignored.
+//! Refuses TLS and SASL settings that would be ignored, or would expose a secret.
 
 use aftercommit_core::{ConfigError, Secret};
 
@@ -19,7 +19,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     check_credentials(config)?;
     check_sasl(config)?;
     check_tls(config)?;
-    check_overridden(config)
+    check_overridden(config)?;
+    check_plaintext(config)
 }
 
 fn invalid(what: &'static str, reason: &str) -> Result<(), ConfigError> {
@@ -84,6 +85,27 @@ fn check_tls(config: &Config) -> Result<(), ConfigError> {
         ),
         _ => Ok(()),
     }
+}
+
+/// PLAIN sends the password itself, and OAUTHBEARER a token that anyone can use. SCRAM sends neither.
+fn check_plaintext(config: &Config) -> Result<(), ConfigError> {
+    // Without TLS, `check_sasl` accepts only `sasl_plaintext` beside credentials.
+    let is_intended = config.properties.get("security.protocol").is_some();
+    if config.tls || is_intended {
+        return Ok(());
+    }
+    let mechanism =
+        config.properties.get("sasl.mechanism").unwrap_or(config.sasl.unwrap_or_default().as_str());
+    let problem = if config.oauth.is_some() {
+        "the token would be sent unencrypted; use a URL that starts with kafkas://"
+    } else if config.user.is_some() && mechanism.eq_ignore_ascii_case(Sasl::Plain.as_str()) {
+        "sasl=plain would send the password unencrypted; use a URL that starts with kafkas://, or sasl=scram-sha-512"
+    } else {
+        return Ok(());
+    };
+    let reason =
+        format!("{problem}. On a trusted network, add security.protocol=sasl_plaintext to the URL instead");
+    invalid("the SASL configuration", &reason)
 }
 
 /// A property overrides a default, but must not silently replace another explicit value.

@@ -164,7 +164,7 @@ fn conflicting_settings_are_refused() {
     assert!(Config::new("kafka://h?drain=300000").is_err());
     let config = || Config::new("kafka://h").unwrap();
     assert!(config().with_sasl(Sasl::Plain).check().is_err());
-    assert!(config().with_sasl(Sasl::Plain).with_credentials("u", "p").check().is_ok());
+    assert!(config().with_sasl(Sasl::ScramSha256).with_credentials("u", "p").check().is_ok());
     assert!(config().with_authority("/ca.pem").check().is_err());
     assert!(config().with_client_certificate("/c.pem", "/k.pem").check().is_err());
     assert!(config().with_group("").check().is_err());
@@ -196,6 +196,23 @@ fn settings_that_would_be_ignored_are_refused_by_name() {
     ] {
         let error = Config::new(url).and_then(|config| config.check()).expect_err(url).to_string();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{url}: {error}");
+    }
+}
+
+#[test]
+fn unencrypted_password_is_refused_unless_the_url_states_it() {
+    let check = |url: &str| Config::new(url).unwrap().check();
+    for query in ["", "?sasl=plain", "?sasl.mechanisms=PLAIN"] {
+        let error = check(&format!("kafka://u:hunter2@h{query}")).unwrap_err().to_string();
+        assert!(error.contains("security.protocol=sasl_plaintext") && !error.contains("hunter2"), "{error}");
+    }
+    for url in [
+        "kafkas://u:p@h",
+        "kafka://u:p@h?security.protocol=sasl_plaintext",
+        "kafka://u:p@h?sasl=scram-sha-256",
+        "kafka://u:p@h?sasl.mechanism=SCRAM-SHA-512",
+    ] {
+        check(url).expect(url);
     }
 }
 

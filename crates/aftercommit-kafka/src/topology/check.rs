@@ -18,7 +18,10 @@ use crate::config::{Config, Start};
 
 pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     check_names(subscription)?;
-    let subscription = subscription.clone();
+    let mut subscription = subscription.clone();
+    if config.accept_short_retention {
+        subscription = subscription.allow_unsafe_setting("retention.ms");
+    }
     with_link(config, move |link| all(link, &subscription)).await
 }
 
@@ -69,12 +72,8 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
     if link.config().start == Start::Latest {
         found.push(findings::starts_at_end(&place(source)));
     }
-    let short_retention = |topic: &str, settings: &Settings, delay| {
-        findings::short_retention(&place(topic), settings, delay)
-            .filter(|_| !link.config().accept_short_retention)
-    };
     if let (Some(topic), Some(settings)) = (source_info, &source_settings) {
-        found.extend(short_retention(source, settings, Duration::ZERO));
+        found.extend(findings::drops(subscription, &place(source), settings));
         let window = subscription.inbox_retention.unwrap_or(link.config().dedup_window);
         found.extend(findings::source(&place(source), topic.replicas, settings, window));
         match any_broker(link, &admin)? {
@@ -108,7 +107,9 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
         let settings = read_settings(&admin, &topic, &mut found);
         found.extend(Replication::of(info.replicas, settings.as_ref()).shortfall(&topic, needed));
         if let Some(settings) = settings {
-            found.extend(short_retention(&topic, &settings, delay));
+            if !link.config().accept_short_retention {
+                found.extend(findings::short_retention(&place(&topic), &settings, delay));
+            }
             found.extend(findings::retries(&place(&topic), info.replicas, &settings, largest, delay));
         }
     }

@@ -6,6 +6,7 @@ use rdkafka::producer::Producer as _;
 use tracing::warn;
 
 use super::admin::Admin;
+use super::cluster::create_replicated;
 use super::findings::{self, millis, with_headers};
 use super::inspect::{TopicInfo, inspect, place};
 use super::replication::Replication;
@@ -36,8 +37,9 @@ fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), Broker
     let found = if let Some(found) = inspect(link, source)? {
         found
     } else {
-        let topic = NewTopic::new(source, config.partitions.unwrap_or(-1), factor(config.replication));
-        admin.create(&[topic])?;
+        create_replicated(link, &admin, |replication| {
+            create_source(&admin, source, config.partitions, replication)
+        })?;
         wait_for_leaders(link, source)?
     };
     if let Some(partitions) = config.partitions
@@ -76,20 +78,36 @@ fn create_missing(link: &Link, subscription: &Subscription) -> Result<(), Broker
         );
     }
     let create = |replication| create(&admin, &missing, found.partitions, &settings, replication);
-    let configured = Replication::configured(config.replication);
-    let inherited = Replication::of(found.replicas, Some(&settings)).inherited(config.replication);
-    match create(inherited) {
-        // Too few brokers are up, or a policy forbids it. The consumer starts, and the check reports the difference.
-        Err(error @ BrokerError::Topology { .. }) if inherited != configured => {
-            create(configured)?;
-            warn!(topic = source, %error, "retry and dead-letter topics could not inherit the topic's replication");
+    if found.replicas > 1 {
+        match create(Replication::of(found.replicas, Some(&settings)).inherited(config.replication)) {
+            // Too few brokers are up, or a policy forbids it. The consumer starts, and the check reports the difference.
+            Err(error @ BrokerError::Topology { .. }) => {
+                create_replicated(link, &admin, create)?;
+                warn!(topic = source, %error, "retry and dead-letter topics could not inherit the topic's replication");
+            }
+            created => created?,
         }
-        created => created?,
+    } else {
+        create_replicated(link, &admin, create)?;
     }
     for owned in &missing {
         wait_for_leaders(link, &owned.topic)?;
     }
     Ok(())
+}
+
+fn create_source(
+    admin: &Admin,
+    name: &str,
+    partitions: Option<i32>,
+    replication: Replication,
+) -> Result<(), BrokerError> {
+    let min_in_sync = replication.min_in_sync.map(|min| min.to_string());
+    let mut topic = NewTopic::new(name, partitions.unwrap_or(-1), factor(replication.factor));
+    if let Some(min) = &min_in_sync {
+        topic = topic.set("min.insync.replicas", min);
+    }
+    admin.create(&[topic])
 }
 
 /// `partitions` and `source` are those of the subscription's topic.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::Finding;
+use aftercommit_core::{Finding, Subscription};
 
 use super::settings::Settings;
 
@@ -12,44 +12,53 @@ const RESTART: i64 = 60_000;
 /// Headroom for the diagnostic headers of a dead letter.
 const DIAGNOSTICS: i64 = 16 * 1024;
 
-/// Findings for the source topic.
+/// The settings with which the source topic deletes unread messages.
+pub(super) fn drops(subscription: &Subscription, place: &str, settings: &Settings) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if settings.is_compacted() {
+        let what = "the topic is compacted: older messages of a key are deleted, even if unread";
+        let fix = "set cleanup.policy=delete";
+        found.push(Finding::drops_messages(subscription, "compaction", place, what, fix));
+    }
+    if !settings.has_policy("delete") {
+        return found;
+    }
+    if let Some(bytes) = settings.retention_bytes() {
+        let what = format!("retention.bytes is {bytes}: a lagging consumer can lose unread messages");
+        let fix = "set retention.bytes=-1 and limit retention by time";
+        found.push(Finding::drops_messages(subscription, "retention.bytes", place, what, fix));
+    }
+    let minimum = millis(Finding::MIN_EXPIRY);
+    if let Some(kept) = settings.retention().filter(|kept| *kept < minimum) {
+        let what = format!("messages are kept for {} only: any still unread by then are lost", time(kept));
+        let fix = format!("set retention.ms to at least {minimum}");
+        found.push(Finding::drops_messages(subscription, "retention.ms", place, what, fix));
+    }
+    found
+}
+
+/// The other findings for the source topic.
 pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     let window = millis(window);
-    if settings.is_compacted() {
-        let what = "the topic is compacted: older messages of a key are deleted, even if unread";
-        let fix = "set cleanup.policy=delete, unless only the latest message of each key matters";
-        found.push(Finding::risk(place, what, fix));
-    }
-    if settings.has_policy("delete") {
-        let retention = settings.retention();
-        if let Some(bytes) = settings.retention_bytes() {
-            let what = format!("retention.bytes is {bytes}: a lagging consumer can lose unread messages");
-            found.push(Finding::risk(place, what, "set retention.bytes=-1 and limit retention by time"));
-        }
-        if let Some(millis) = retention.filter(|millis| *millis < DAY) {
-            let kept = time(millis);
-            let what = format!("messages are kept for {kept} only: any still unread by then are lost");
-            found.push(Finding::risk(place, what, "set retention.ms to more than the longest outage"));
-        }
-        if retention.is_none_or(|millis| millis > window) && settings.number("retention.ms").is_some() {
-            let kept =
-                retention.map_or_else(|| "indefinitely".to_owned(), |millis| format!("for {}", time(millis)));
-            let what = format!(
-                "messages are kept {kept}: if inbox records are pruned after {}, older messages are processed again \
-                 when offsets are reset or lost",
-                time(window)
-            );
-            let fix =
-                "raise the inbox retention (without one, dedup_window in the URL), or lower retention.ms";
-            found.push(Finding::warn(place, what, fix));
-        }
+    let retention = settings.retention();
+    let is_known = settings.has_policy("delete") && settings.number("retention.ms").is_some();
+    if is_known && retention.is_none_or(|millis| millis > window) {
+        let kept =
+            retention.map_or_else(|| "indefinitely".to_owned(), |millis| format!("for {}", time(millis)));
+        let what = format!(
+            "messages are kept {kept}: if inbox records are pruned after {}, older messages are processed again \
+             when offsets are reset or lost",
+            time(window)
+        );
+        let fix = "raise the inbox retention (without one, dedup_window in the URL), or lower retention.ms";
+        found.push(Finding::warn(place, what, fix));
     }
     found.extend(durability(place, replicas, settings));
     found
 }
 
-/// Refuses a topic whose messages, which are due after `delay`, can expire during a graceful restart.
+/// Refuses a retry tier whose messages, which are due after `delay`, can expire during a graceful restart.
 pub(super) fn short_retention(place: &str, settings: &Settings, delay: Duration) -> Option<Finding> {
     let needed = millis(delay).saturating_add(RESTART);
     let kept = settings.retention().filter(|kept| *kept < needed && settings.has_policy("delete"))?;

@@ -3,7 +3,7 @@ use std::time::Duration;
 use aftercommit_core::{Finding, Severity};
 use proptest::prelude::*;
 
-use super::findings::{dead_letters, offsets, source};
+use super::findings::{dead_letters, drops, offsets, source};
 use super::settings::Settings;
 use super::*;
 
@@ -104,6 +104,7 @@ fn summary(findings: &[Finding]) -> Vec<(Severity, &str)> {
 #[test]
 fn default_topic_settings_have_no_findings() {
     assert_eq!(source("topic t", 1, &settings_with(&[]), WEEK), []);
+    assert_eq!(drops(&subscription("c", "t"), "topic t", &settings_with(&[])), []);
     let broker = Settings::of(&[("offsets.retention.minutes", "10080")]);
     assert_eq!(offsets("topic t", &settings_with(&[]), &broker), None);
     let unlimited = settings_with(&[("retention.ms", "-1"), ("max.message.bytes", "1064972")]);
@@ -112,12 +113,28 @@ fn default_topic_settings_have_no_findings() {
 }
 
 #[test]
+fn source_that_drops_unread_messages_is_refused_unless_its_setting_is_accepted() {
+    for (changed, name, what) in [
+        (("cleanup.policy", "compact"), "compaction", "compacted"),
+        (("cleanup.policy", "compact,delete"), "compaction", "compacted"),
+        (("retention.bytes", "1000"), "retention.bytes", "retention.bytes is 1000"),
+        (("retention.ms", "82800000"), "retention.ms", "kept for 23 h only"),
+    ] {
+        for (allowed, severity) in [("segment.ms", Severity::Refuse), (name, Severity::Warn)] {
+            let subscription = subscription("c", "t").allow_unsafe_setting(allowed);
+            let findings = drops(&subscription, "topic t", &settings_with(&[changed]));
+            let [finding] = &findings[..] else { panic!("{changed:?}: {findings:?}") };
+            assert_eq!((finding.severity, finding.setting), (severity, Some(name)), "{finding}");
+            assert!(finding.what.contains(what), "{finding}");
+        }
+    }
+    let one_day = settings_with(&[("retention.ms", "86400000")]);
+    assert_eq!(drops(&subscription("c", "t"), "topic t", &one_day), []);
+}
+
+#[test]
 fn each_unsafe_source_setting_is_reported() {
     for (changed, what) in [
-        (&[("cleanup.policy", "compact")][..], "compacted"),
-        (&[("cleanup.policy", "compact,delete")], "compacted"),
-        (&[("retention.bytes", "1000")], "retention.bytes is 1000"),
-        (&[("retention.ms", "3600000")], "kept for 1 h only"),
         (&[("retention.ms", "-1")], "indefinitely"),
         (&[("retention.ms", "604800001")], "records are pruned after 7 d"),
     ] {

@@ -77,7 +77,8 @@ async fn retention_shorter_than_a_restart_is_refused_unless_accepted() {
         broker.declare(&subscription).await.unwrap();
         let findings = broker.check(&subscription).await.unwrap();
         let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
-        let names_override = refusal.map(|finding| finding.fix().contains("accept_short_retention=true"));
+        let names_override =
+            refusal.map(|finding| finding.fix().contains("allow_unsafe_setting(\"retention.ms\")"));
         assert_eq!(names_override, (!accept).then_some(true), "{findings:?}");
     }
     clean_up(&subscription).await;

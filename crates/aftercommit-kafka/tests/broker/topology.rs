@@ -139,9 +139,9 @@ async fn settings_that_lose_messages_are_reported() {
     let dead = dead(&subscription);
     let tier = retries(&subscription).remove(3);
     for (topic, setting, bad, good, severity, what) in [
-        (&source, "cleanup.policy", "compact", "delete", Severity::Warn, "compacted"),
-        (&source, "retention.bytes", "1000000", "-1", Severity::Warn, "retention.bytes"),
-        (&source, "retention.ms", "60000", "604800000", Severity::Warn, "1 min only"),
+        (&source, "cleanup.policy", "compact", "delete", Severity::Refuse, "compacted"),
+        (&source, "retention.bytes", "1000000", "-1", Severity::Refuse, "retention.bytes"),
+        (&source, "retention.ms", "60000", "604800000", Severity::Refuse, "1 min only"),
         (&dead, "cleanup.policy", "compact", "delete", Severity::Refuse, "compacted"),
         (&dead, "retention.ms", "86400000", "-1", Severity::Warn, "deleted after 1 d"),
         (&tier, "cleanup.policy", "compact", "delete", Severity::Refuse, "compacted"),

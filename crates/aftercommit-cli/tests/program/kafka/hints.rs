@@ -25,12 +25,15 @@ fn lab_uses_the_login_throughout_and_never_prints_it() {
 fn wrong_protocol_is_distinguished_from_a_closed_port() {
     let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     for scheme in ["kafka", "kafkas"] {
-        assert_broker_advice(&format!("{scheme}://u:secret@{http}"), &[CHECK_BROKER, "advertised.listeners"]);
+        assert_broker_advice(
+            &format!("{scheme}://u:secret@{http}?sasl=scram-sha-256"),
+            &[CHECK_BROKER, "advertised.listeners"],
+        );
     }
     // TLS to a plain-text port.
     let tls = node::url().replacen("kafka://", "kafkas://", 1);
     assert_broker_advice(&tls, &[CHECK_BROKER]);
-    let closed = "kafka://u:secret@127.0.0.1:1,127.0.0.1:2";
+    let closed = "kafka://u:secret@127.0.0.1:1,127.0.0.1:2?sasl=scram-sha-256";
     assert_broker_advice(closed, &["127.0.0.1:1,127.0.0.1:2 cannot be reached", CHECK_RUNNING]);
 }
 

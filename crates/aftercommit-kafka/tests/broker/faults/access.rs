@@ -21,7 +21,8 @@ async fn unreachable_host_fails_fast_and_is_named() {
     let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
     // Fails before the request timeout.
-    let config = Config::new(&format!("kafka://u:hunter2@127.0.0.1:{port}")).unwrap();
+    let config =
+        Config::new(&format!("kafka://u:hunter2@127.0.0.1:{port}?security.protocol=sasl_plaintext")).unwrap();
     match connect_error(config.with_request_timeout(FAIL_FAST * 2).unwrap()).await {
         BrokerError::Unreachable { address, reason, .. } => {
             assert_eq!(address, format!("127.0.0.1:{port}"));

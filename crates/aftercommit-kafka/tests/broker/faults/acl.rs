@@ -37,7 +37,11 @@ async fn node() -> (Arc<Node>, Config) {
     };
     let node = Arc::new(spawn_blocking(start).await.unwrap().unwrap());
     acl(&node, "--add --allow-principal User:app --operation All --topic * --group *".to_owned()).await;
-    let config = Config::new(&format!("kafka://app:app@{}", node.secured(Security::Sasl).unwrap())).unwrap();
+    let config = Config::new(&format!(
+        "kafka://app:app@{}?security.protocol=sasl_plaintext",
+        node.secured(Security::Sasl).unwrap()
+    ))
+    .unwrap();
     let config = with_long_timeouts(config).with_metadata_refresh(Duration::from_secs(1)).unwrap();
     let config = config.with_session_timeout(Duration::from_secs(6)).unwrap().with_partitions(1).unwrap();
     (node, config)

@@ -75,8 +75,11 @@ async fn every_client_authenticates_with_renewed_tokens() {
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, jwt(SystemTime::now() + Duration::from_secs(600)) + "\r\n").unwrap();
-    let plain =
-        format!("kafka://{}?tokenfile={}", node.secured(Security::Sasl).unwrap(), file.path().display());
+    let plain = format!(
+        "kafka://{}?security.protocol=sasl_plaintext&tokenfile={}",
+        node.secured(Security::Sasl).unwrap(),
+        file.path().display()
+    );
     let broker = connect(with_long_timeouts(Config::new(&plain).unwrap())).await.unwrap();
     broker.declare(&Subscription::new("tester", "refunds").unwrap()).await.unwrap();
 

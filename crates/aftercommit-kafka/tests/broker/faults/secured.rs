@@ -71,7 +71,7 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
     let plain = connect_error(Config::new(&tls.replace("kafkas", "kafka")).unwrap()).await;
     assert!(matches!(plain, BrokerError::Unreachable { .. }), "{plain:?}");
 
-    let sasl = url("kafka", Security::Sasl);
+    let sasl = url("kafka", Security::Sasl) + "?security.protocol=sasl_plaintext";
     for mechanism in [Sasl::Plain, Sasl::ScramSha256, Sasl::ScramSha512] {
         let login =
             |password| Config::new(&sasl).unwrap().with_sasl(mechanism).with_credentials("alice", password);
@@ -79,7 +79,7 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
         assert_denied(&connect_error(login("hunter3")).await);
     }
     let at = |user: &str| sasl.replace("kafka://", &format!("kafka://{user}@"));
-    round_trip(Config::new(&format!("{}?sasl=scram-sha-512", at(&format!("alice:{PASSWORD}")))).unwrap())
+    round_trip(Config::new(&format!("{}&sasl=scram-sha-512", at(&format!("alice:{PASSWORD}")))).unwrap())
         .await;
     assert_denied(&connect_error(Config::new(&at("bob:hunter3")).unwrap()).await);
 

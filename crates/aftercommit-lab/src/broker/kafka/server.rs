@@ -2,7 +2,7 @@ use std::io;
 use std::time::Duration;
 
 use aftercommit::kafka::Config;
-use aftercommit::kafka::driver::client_config;
+use aftercommit::kafka::driver::{check_config, client_config};
 use aftercommit_diagnostics::Advice;
 use aftercommit_diagnostics::command::CommandError;
 use futures_util::future::select_ok;
@@ -21,7 +21,9 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn of_url(text: &str) -> Result<Self, CommandError> {
-        let config = client_config(&Config::new(text)?.with_client_id("aftercommit-lab"));
+        let config = Config::new(text)?.with_client_id("aftercommit-lab");
+        check_config(&config)?;
+        let config = client_config(&config);
         let hosts = config.get("bootstrap.servers").unwrap_or_default().split([',', ' ']);
         let hosts: Vec<_> = hosts.filter(|text| !text.is_empty()).map(host).collect();
         if hosts.is_empty() {
@@ -90,7 +92,7 @@ mod tests {
     fn hosts_are_read_from_the_url() {
         for (url, address) in [
             ("kafka://127.0.0.1:25492", "127.0.0.1:25492"),
-            ("kafka://u:secret@one,two:9093/?sasl=plain", "one:9092,two:9093"),
+            ("kafka://u:secret@one,two:9093/?sasl=scram-sha-256", "one:9092,two:9093"),
             ("kafkas://[::1]", "[::1]:9092"),
             ("kafka://", "localhost:9092"),
         ] {

@@ -88,8 +88,9 @@ impl Setup {
         self.topic.clone()
     }
 
+    /// Some cases read a compacted topic.
     pub(crate) fn subscription(&self) -> Subscription {
-        Subscription::new(&*self.topic, &*self.topic).expect("valid names")
+        Subscription::new(&*self.topic, &*self.topic).expect("valid names").allow_unsafe_setting("compaction")
     }
 
     fn group(&self) -> String {
