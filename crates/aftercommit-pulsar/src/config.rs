@@ -47,6 +47,7 @@ pub struct Config {
     pub(crate) probe: Duration,
     pub(crate) chunk_timeout: Duration,
     pub(crate) accept_message_loss: bool,
+    pub(crate) accept_plaintext_credentials: bool,
     pub(crate) dedup_window: Duration,
     pub(crate) compression: Compression,
     pub(crate) max_message_size: usize,
@@ -68,7 +69,7 @@ impl Config {
     ///   `zstd`)
     /// - in milliseconds: `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
     ///   `partitions_refresh`, `probe`, `chunk_timeout`
-    /// - `accept_message_loss` (`true`, `false`)
+    /// - `accept_message_loss`, `accept_plaintext_credentials` (`true`, `false`)
     /// - `dedup_window` in seconds, `max_message_size` in bytes
     ///
     /// # Errors
@@ -102,6 +103,7 @@ impl Config {
             probe: Duration::from_secs(2),
             chunk_timeout: Duration::from_secs(30),
             accept_message_loss: false,
+            accept_plaintext_credentials: false,
             dedup_window: Duration::from_secs(7 * 24 * 3600),
             compression: Compression::None,
             max_message_size: 5_242_880,
@@ -119,6 +121,13 @@ impl Config {
     #[must_use]
     pub fn with_token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.token_file = Some(file.into());
+        self
+    }
+
+    /// Allows a token or an OAuth 2 client secret to be sent without TLS (default `false`). Use it only on a trusted network.
+    #[must_use]
+    pub const fn with_accept_plaintext_credentials(mut self, accept: bool) -> Self {
+        self.accept_plaintext_credentials = accept;
         self
     }
 

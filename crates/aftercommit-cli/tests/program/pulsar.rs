@@ -58,7 +58,9 @@ fn lab_authenticates_with_oauth() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"client_id": "lab", "client_secret": "hunter2"}"#).unwrap();
     let (url, path) = (node::plain_url(), file.path().display());
-    let url = format!("{url}&oauth2_issuer={issuer}&oauth2_credentials={path}&oauth2_audience=orders");
+    let url = format!(
+        "{url}&accept_plaintext_credentials=true&oauth2_issuer={issuer}&oauth2_credentials={path}&oauth2_audience=orders"
+    );
     let output = crate::run::Home::new().run(&["demo", "--json", "--broker", &url]).expect(0);
     crate::demo::check(&output, 1);
     assert!(!output.all().contains("hunter2") && !output.all().contains(&node::token()));

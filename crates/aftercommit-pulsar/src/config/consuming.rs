@@ -8,7 +8,7 @@ use aftercommit_core::{ConfigError, Subscription};
 use super::{Config, SubscriptionType};
 
 impl Config {
-    /// Sets the subscription type (default [`SubscriptionType::Shared`], or `Failover` for an ordered subscription).
+    /// Sets the subscription type (default [`SubscriptionType::Failover`], or `Shared` for an unordered subscription).
     #[must_use]
     pub const fn with_subscription_type(mut self, kind: SubscriptionType) -> Self {
         self.subscription_type = Some(kind);

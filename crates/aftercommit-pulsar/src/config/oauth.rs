@@ -117,6 +117,11 @@ impl fmt::Debug for Tokens {
 }
 
 impl Tokens {
+    /// Whether the provider is reached over TLS.
+    pub(super) fn has_tls(&self) -> bool {
+        Url::parse(&self.settings.issuer).is_ok_and(|issuer| issuer.scheme() == "https")
+    }
+
     /// Cancel safe.
     pub(super) async fn current(&self, config: &Config) -> Result<Secret, BrokerError> {
         // The library sets no timeout.

@@ -184,3 +184,20 @@ fn token_is_percent_decoded() {
     let config = Config::new("pulsar://h?token=se%25cret").unwrap();
     assert_eq!(config.current_token().unwrap().unwrap().expose(), "se%cret");
 }
+
+#[test]
+fn unencrypted_token_is_refused_unless_the_url_states_it() {
+    let check = |url: &str| Config::new(url).unwrap().check_plaintext();
+    for url in [
+        "pulsar://h?token=hunter2",
+        "pulsar://h?tokenfile=/t&admin=https://h",
+        "pulsar+ssl://h?token=hunter2&admin=http://h",
+        #[cfg(feature = "oauth")]
+        "pulsar+ssl://h?oauth2_issuer=http://h&oauth2_credentials=/c",
+    ] {
+        let error = check(url).expect_err(url).to_string();
+        assert!(error.contains("accept_plaintext_credentials=true") && !error.contains("hunter2"), "{error}");
+        check(&format!("{url}&accept_plaintext_credentials=true")).expect(url);
+    }
+    assert!(check("pulsar://h").is_ok() && check("pulsar+ssl://h?token=t").is_ok());
+}

@@ -7,11 +7,39 @@ const WHAT: &str = "the token";
 impl Config {
     /// The token to authenticate with now, if any. Cancel safe.
     pub(crate) async fn bearer_token(&self) -> Result<Option<Secret>, BrokerError> {
+        self.check_plaintext()?;
         #[cfg(feature = "oauth")]
         if let Some(tokens) = &self.oauth {
             return tokens.current(self).await.map(Some);
         }
         Ok(self.current_token()?)
+    }
+
+    /// Anyone who reads a token on the network can use it.
+    pub(super) fn check_plaintext(&self) -> Result<(), ConfigError> {
+        if self.accept_plaintext_credentials || self.token_sources() == 0 {
+            return Ok(());
+        }
+        let Some(problem) = self.plaintext_connection() else { return Ok(()) };
+        let reason = format!(
+            "{problem}. On a trusted network, add accept_plaintext_credentials=true to the URL instead"
+        );
+        Err(ConfigError::Invalid { what: WHAT, reason })
+    }
+
+    /// Describes the first connection without TLS, and its fix.
+    fn plaintext_connection(&self) -> Option<&'static str> {
+        if !self.tls {
+            return Some("it would be sent unencrypted; use a URL that starts with pulsar+ssl://");
+        }
+        if !self.admin_base().starts_with("https://") {
+            return Some("it would be sent unencrypted to the REST API; start `admin` with https://");
+        }
+        #[cfg(feature = "oauth")]
+        if self.oauth.as_ref().is_some_and(|tokens| !tokens.has_tls()) {
+            return Some("the client secret would be sent unencrypted; start oauth2_issuer with https://");
+        }
+        None
     }
 
     /// How many ways to get a token are configured.

@@ -140,6 +140,9 @@ fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, Con
         "probe" => config.with_probe(millis("probe", value)?)?,
         "chunk_timeout" => config.with_chunk_timeout(millis("chunk_timeout", value)?)?,
         "accept_message_loss" => config.with_accept_message_loss(flag("accept_message_loss", value)?),
+        "accept_plaintext_credentials" => {
+            config.with_accept_plaintext_credentials(flag("accept_plaintext_credentials", value)?)
+        }
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         other => return Err(invalid(unknown_key(url, other))),

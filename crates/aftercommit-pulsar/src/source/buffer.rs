@@ -85,11 +85,23 @@ impl DeliveryBuffer {
 
     /// Adds a message, unless it is a duplicate of one that is already tracked.
     pub(super) fn put(&self, generation: &Arc<Generation>, arrival: Arrival) {
+        self.add(generation, arrival, None);
+    }
+
+    /// Like [`put`](Self::put), but a delayed message needs no prefetch slot until it is due. This is for subscription types whose
+    /// broker ignores the delay, where a prefetch of delayed messages would otherwise stop all others.
+    pub(super) fn put_when_due(&self, generation: &Arc<Generation>, arrival: Arrival) {
+        let due = arrival.due;
+        self.add(generation, arrival, due);
+    }
+
+    fn add(&self, generation: &Arc<Generation>, arrival: Arrival, delayed_until: Option<Instant>) {
         let Arrival { member, size, message, due, redelivered } = arrival;
         let message = self.budget.buffer(message);
         let mut state = self.state.lock();
         state.arrivals += 1;
         let (sequence, bytes) = (state.arrivals, message.size());
+        let delayed_until = delayed_until.filter(|_| state.can_delay(bytes, self.budget.half()));
         let Some(tracked) = state.generations.get_mut(&generation.number()) else { return };
         if !tracked.entries.arrive(member, size) {
             tracing::debug!(?member, "ignoring a duplicate of a message in flight");
@@ -99,7 +111,10 @@ impl DeliveryBuffer {
         let generation = Arc::clone(generation);
         let item =
             Item { message, member, generation, sequence, bytes, was_returned: false, due, redelivered };
-        tracked.ready.push_back(item);
+        match delayed_until {
+            Some(due) => tracked.delay(item, due),
+            None => tracked.ready.push_back(item),
+        }
         drop(state);
         self.filled.notify_one();
     }
@@ -191,11 +206,11 @@ impl DeliveryBuffer {
         }
     }
 
-    /// How many deliveries a generation has settled, if it has outstanding ones.
+    /// How many deliveries a generation has settled, if it has outstanding or delayed ones.
     pub(super) fn progress(&self, generation: &Generation) -> Option<u64> {
         let state = self.state.lock();
         let tracked = state.generations.get(&generation.number())?;
-        (tracked.outstanding > 0).then_some(tracked.settlements)
+        (tracked.outstanding > 0 || tracked.has_delayed()).then_some(tracked.settlements)
     }
 
     /// Whether `recv` has returned all of a backlog of this many entries, which the broker counted before this call.

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::BrokerError;
 use tokio::time::Instant;
 
 use super::spec::SubscriptionSpec;
@@ -58,29 +59,37 @@ impl Order {
     }
 
     /// Returns `false` if the message must be dropped. `index` is its place in a batch, whose first member decides for all.
+    ///
+    /// Fails if only the REST API can tell, and is unavailable.
     pub(super) async fn accept(
         &mut self,
         spec: &SubscriptionSpec,
         entry: EntryId,
         index: u32,
         gap: Gap,
-    ) -> bool {
+    ) -> Result<bool, BrokerError> {
         if index > 0 && self.rejected.is_some_and(|(rejected, _)| rejected == entry) {
-            return false;
+            return Ok(false);
         }
         if self.accept_known(entry) {
-            return true;
+            return Ok(true);
         }
         match topology::acknowledged(&spec.config, &spec.topic, &spec.subscription).await {
-            Ok(Some(acknowledged)) => self.accept_with(acknowledged, entry, gap),
-            // Most gaps are the end of a ledger, at which an unavailable REST API must not stop consumption.
+            Ok(Some(acknowledged)) => Ok(self.accept_with(acknowledged, entry, gap)),
+            Err(error) if error.is_retryable() && !self.is_gap_expected(entry, gap) => Err(error),
             unknown => {
                 let error = unknown.err().map(tracing::field::display);
                 tracing::warn!(topic = %spec.topic, error, "failed to read the subscription's acknowledgements; relying on the broker's order");
                 self.advance(entry);
-                true
+                Ok(true)
             }
         }
+    }
+
+    /// Most gaps are the end of a ledger, at which an unavailable REST API must not stop a running consumer.
+    fn is_gap_expected(&self, entry: EntryId, gap: Gap) -> bool {
+        let is_running = self.next != EntryId::default() && self.rejected.is_none();
+        is_running && (entry.entry == 0 || gap == Gap::Unreadable)
     }
 
     fn accept_with(&mut self, acknowledged: Acknowledged, entry: EntryId, gap: Gap) -> bool {
@@ -119,6 +128,16 @@ impl Order {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_running_consumer_passes_the_end_of_a_ledger_without_the_rest_api() {
+        let mut order = Order { is_checked: true, ..Order::default() };
+        let is_expected =
+            |order: &Order, entry| order.is_gap_expected(EntryId { ledger: 8, entry }, Gap::Unexplained);
+        assert_eq!([0, 5].map(|entry| is_expected(&order, entry)), [false, false]);
+        order.advance(EntryId { ledger: 7, entry: 9 });
+        assert_eq!([0, 5].map(|entry| is_expected(&order, entry)), [true, false]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn gap_is_accepted_only_after_a_rewind_or_an_unreadable_entry() {

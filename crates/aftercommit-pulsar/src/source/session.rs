@@ -280,7 +280,8 @@ impl Session {
         let failed = |error| format!("failed to fetch a batch with empty values: {error}");
         while let Some((message, gap)) = self.undecided.pop_front() {
             let Member { entry, index } = member(&message);
-            if !self.order.accept(&self.spec, entry, index, gap).await {
+            let is_in_order = self.order.accept(&self.spec, entry, index, gap).await;
+            if !is_in_order.map_err(|error| format!("failed to verify the order of messages: {error}"))? {
                 tracing::debug!(topic = %self.spec.topic, ?entry, "ignoring a message that precedes the broker's rewind");
                 continue;
             }
@@ -313,7 +314,15 @@ impl Session {
         if let Some(whole) =
             self.chunks.assemble(message, buffer.budget()).map_err(|error| error.to_string())?
         {
-            buffer.put(&self.generation, Arrival::new(&self.origins, whole, redelivered));
+            let arrival = Arrival::new(&self.origins, whole, redelivered);
+            match self.spec.kind {
+                SubscriptionType::Shared | SubscriptionType::KeyShared => {
+                    buffer.put(&self.generation, arrival)
+                }
+                SubscriptionType::Failover | SubscriptionType::Exclusive => {
+                    buffer.put_when_due(&self.generation, arrival)
+                }
+            }
         }
         Ok(())
     }

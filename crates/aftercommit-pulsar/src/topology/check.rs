@@ -17,12 +17,13 @@ pub(crate) async fn check(
     is_operator: bool,
 ) -> Result<Vec<Finding>, BrokerError> {
     let names = names(config, subscription)?;
-    let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
+    let inbox = subscription.inbox_retention;
     let (kind, requires_order) = (config.requested_type(subscription), subscription.requires_order);
     let dedup_window = inbox.unwrap_or(config.dedup_window);
     let mut settings = Config { dedup_window, subscription_type: kind, ..config.clone() };
     let longest = subscription.retry.tiers().last().copied().map(with_max_jitter);
     let has_own_topics = subscription.has_failures_at_broker();
+    let subscription = subscription.clone();
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
         let mut found = Vec::new();
@@ -37,7 +38,7 @@ pub(crate) async fn check(
             if is_operator && applied.type_in_use.as_deref() == Some(SubscriptionType::Failover.as_str()) {
                 settings.subscription_type.get_or_insert(SubscriptionType::Failover);
             }
-            found.extend(findings::source(&source.topic.place(), &applied, &settings, prefetch));
+            found.extend(findings::source(&source.topic.place(), &applied, &settings, &subscription));
             found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &applied, inbox)));
         }
         if has_own_topics && let Some(partitions) = check_exists(api, retry, &mut found)? {

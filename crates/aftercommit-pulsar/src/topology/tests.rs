@@ -4,7 +4,7 @@ use aftercommit_core::{Finding, Severity};
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::findings::{self, dead_letters, source};
+use super::findings::{self, dead_letters};
 use super::inspect::read_position;
 use super::settings::{Delays, Settings, deletes, evicts, in_use, kept};
 use super::*;
@@ -82,6 +82,13 @@ fn invalid_names_and_bindings_are_refused_locally() {
     assert!(names(&config().with_subscription("a/b"), &subscription("c", "t")).is_err());
 }
 
+/// The findings for the source of an unordered subscription.
+fn source(place: &str, settings: &Settings, config: &Config, prefetch: Option<u16>) -> Vec<Finding> {
+    let mut subscription = subscription("c", "t").unordered();
+    subscription.prefetch = prefetch;
+    findings::source(place, settings, config, &subscription)
+}
+
 fn summary(findings: &[Finding]) -> Vec<(Severity, &str)> {
     findings.iter().map(|finding| (finding.severity, finding.what.as_str())).collect()
 }
@@ -104,11 +111,11 @@ fn each_unsafe_source_setting_is_reported() {
         settings
     };
     for (settings, severity, what) in [
-        (Settings { time_to_live: hour, ..Settings::default() }, Severity::Warn, "expire after 1 h"),
+        (Settings { time_to_live: hour, ..Settings::default() }, Severity::Refuse, "expire after 1 h"),
         (settings_with(|s| s.evicts_unread = true), Severity::Refuse, "consumer_backlog_eviction"),
         (settings_with(|s| s.retention = Some(Duration::MAX)), Severity::Warn, "indefinitely"),
         (settings_with(|s| s.retention = Some(Duration::from_secs(8 * 86_400))), Severity::Warn, "for 8 d"),
-        (Settings { subscription_expiry: hour, ..Settings::default() }, Severity::Warn, "after 1 h"),
+        (Settings { subscription_expiry: hour, ..Settings::default() }, Severity::Refuse, "after 1 h"),
         (settings_with(|s| s.deleted_when_read = true), Severity::Refuse, "deleted with its subscriptions"),
         (settings_with(|s| s.unsettled_per_member = Some(19)), Severity::Warn, "a consumer may have 19"),
         (
@@ -132,6 +139,47 @@ fn each_unsafe_source_setting_is_reported() {
         source("topic t", &settings_with(|s| s.type_in_use = Some("Failover".into())), &failover, None),
         []
     );
+}
+
+#[test]
+fn source_that_drops_unread_messages_is_accepted_by_the_name_of_its_setting() {
+    let short = Some(Duration::from_hours(23));
+    for (settings, name) in [
+        (Settings { time_to_live: short, ..Settings::default() }, "messageTTL"),
+        (Settings { applied_expiry: short, ..Settings::default() }, "subscriptionExpirationTime"),
+        (Settings { evicts_unread: true, ..Settings::default() }, "backlogQuota"),
+        (Settings { deleted_when_read: true, ..Settings::default() }, "inactiveTopicDeleteMode"),
+    ] {
+        for (allowed, severity) in [("retention", Severity::Refuse), (name, Severity::Warn)] {
+            let subscription = subscription("c", "t").allow_unsafe_setting(allowed);
+            let found = findings::source("topic t", &settings, &config(), &subscription);
+            let [finding] = &found[..] else { panic!("{name}: {found:?}") };
+            assert_eq!((finding.severity, finding.setting), (severity, Some(name)), "{finding}");
+        }
+    }
+    let day = Some(Duration::from_hours(24));
+    let settings = Settings { time_to_live: day, applied_expiry: day, ..Settings::default() };
+    let found = source("topic t", &settings, &config(), None);
+    assert_eq!(found.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [Severity::Warn; 2]);
+}
+
+#[test]
+fn refused_order_names_both_choices() {
+    let failover = config().with_subscription_type(SubscriptionType::Failover);
+    let in_use = Settings { type_in_use: Some("Shared".into()), ..Settings::default() };
+    let disabled = Settings { types: Some(vec!["Shared".into()]), ..Settings::default() };
+    let of = |settings| findings::source("topic t", settings, &failover, &subscription("c", "t")).pop();
+    for (finding, choice) in [
+        (of(&in_use), "stop them first"),
+        (of(&disabled), "enable it"),
+        (findings::order("topic t", SubscriptionType::Shared), "remove subscription_type"),
+        (findings::order("topic t", SubscriptionType::KeyShared), "remove subscription_type"),
+    ] {
+        let finding = finding.unwrap();
+        assert_eq!(finding.severity, Severity::Refuse);
+        let choices = [choice, "Subscription::unordered()", "unordered = true"];
+        assert!(choices.iter().all(|choice| finding.fix().contains(choice)), "{finding}");
+    }
 }
 
 #[test]

@@ -143,7 +143,7 @@ async fn settings_that_lose_messages_are_reported() {
                            "maxInactiveDurationSeconds": 1000, "deleteWhileInactive": true});
     let delayed = |active: bool, upper_bound: u32| json!({"tickTime": 1000, "active": active, "maxDeliveryDelayInMillis": upper_bound});
     let cases: [(&String, &str, Value, Severity, &str); 13] = [
-        (source, "messageTTL", json!(3600), Severity::Warn, "expire after 1 h"),
+        (source, "messageTTL", json!(3600), Severity::Refuse, "expire after 1 h"),
         (source, "backlogQuota", eviction.clone(), Severity::Refuse, "consumer_backlog_eviction"),
         (source, "inactiveTopicPolicies", caught_up.clone(), Severity::Refuse, "deleted with its"),
         (
@@ -201,8 +201,8 @@ async fn subscription_expiry_is_reported() {
     broker.declare(&subscription).await.unwrap();
     let findings = broker.check(&subscription).await.unwrap();
     let [source, retry, dead] = &findings[..] else { panic!("{findings:?}") };
-    for finding in [source, retry] {
-        assert!(finding.severity == Severity::Warn && finding.what.contains("after 1 h"), "{finding}");
+    for (finding, severity) in [(source, Severity::Refuse), (retry, Severity::Warn)] {
+        assert!(finding.severity == severity && finding.what.contains("after 1 h"), "{finding}");
     }
     assert!(dead.severity == Severity::Refuse && dead.what.contains("all dead letters"), "{dead}");
     assert_eq!(broker.replay_window(&subscription).await.unwrap(), None);

@@ -64,7 +64,7 @@ fn warm_up(node: &Node) -> Result<(), BoxError> {
     let config = Config::new(&node.url())?.with_connect_timeout(STARTUP_TIMEOUT)?;
     let mut config = config.with_publish_deadline(STARTUP_TIMEOUT)?.with_request_timeout(STARTUP_TIMEOUT)?;
     if let Some(token) = node.token("operator") {
-        config = config.with_token(&token);
+        config = config.with_token(&token).with_accept_plaintext_credentials(true);
     }
     let round_trip = async {
         let broker = connect(config).await?;

@@ -53,7 +53,7 @@ pub(super) fn token_of(subject: &str) -> String {
 }
 
 pub(super) fn with_token(url: &str, token: &str) -> String {
-    format!("{url}&token={token}")
+    format!("{url}&accept_plaintext_credentials=true&token={token}")
 }
 
 /// With the token.

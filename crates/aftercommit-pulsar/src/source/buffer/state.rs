@@ -1,6 +1,6 @@
 //! Shares the prefetch and the memory budget among the partitions.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use aftercommit_core::driver::Waiting;
@@ -16,6 +16,10 @@ const BORROWED_PER_RESERVED: usize = 4;
 
 /// A partition may always take this many free slots. A reserve within so small a prefetch would only leave lanes idle.
 const MIN_SLOTS: usize = 16;
+
+/// How many delayed messages may wait without a prefetch slot. Each leaves a gap in the subscription's acknowledgements, and by
+/// default the broker stores this many gaps.
+const MAX_DELAYED: usize = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -34,6 +38,9 @@ pub(super) struct GenerationState {
     pub(super) entries: Entries,
     /// Waiting for a prefetch slot, in order.
     pub(super) ready: VecDeque<Item>,
+    /// Waiting without a prefetch slot, by due time and order of arrival.
+    delayed: BTreeMap<(Instant, u64), Item>,
+    delayed_bytes: usize,
     /// Delivered and not settled, including held deliveries.
     pub(super) outstanding: usize,
     pub(super) outstanding_bytes: usize,
@@ -52,12 +59,37 @@ impl GenerationState {
             generation,
             entries: Entries::default(),
             ready: VecDeque::new(),
+            delayed: BTreeMap::new(),
+            delayed_bytes: 0,
             outstanding: 0,
             outstanding_bytes: 0,
             unreturned: 0,
             settled: Vec::new(),
             settlements: 0,
             is_starved: false,
+        }
+    }
+
+    pub(super) fn delay(&mut self, item: Item, due: Instant) {
+        self.delayed_bytes += item.bytes;
+        self.delayed.insert((due, item.sequence), item);
+    }
+
+    pub(super) fn has_delayed(&self) -> bool {
+        !self.delayed.is_empty()
+    }
+
+    /// Makes the delayed messages that are due ready, and returns when the next one is.
+    fn release_due(&mut self, now: Instant) -> Option<Instant> {
+        loop {
+            let first = self.delayed.first_entry()?;
+            let (due, _) = *first.key();
+            if due > now {
+                return Some(due);
+            }
+            let item = first.remove();
+            self.delayed_bytes -= item.bytes;
+            self.ready.push_back(item);
         }
     }
 
@@ -71,7 +103,13 @@ impl State {
         self.generations.values().map(count).sum()
     }
 
-    /// Removes up to `max` deliveries. If there are none, returns when the next held one is due.
+    /// Whether another message may wait without a slot. Such messages get half of the memory for reading ahead.
+    pub(super) fn can_delay(&self, bytes: usize, read_ahead: usize) -> bool {
+        self.sum(|tracked| tracked.delayed.len()) < MAX_DELAYED
+            && self.sum(|tracked| tracked.delayed_bytes) + bytes <= read_ahead / 2
+    }
+
+    /// Removes up to `max` deliveries. If there are none, returns when the next held or delayed one is due.
     pub(super) fn take(
         &mut self,
         max: usize,
@@ -79,6 +117,7 @@ impl State {
         max_bytes: usize,
         now: Instant,
     ) -> Result<Vec<Item>, Option<Instant>> {
+        let next_delayed = self.generations.values_mut().filter_map(|tracked| tracked.release_due(now)).min();
         let mut taken = self.held.take(max, now).unwrap_or_default();
         while taken.len() < max
             && let Some(mut item) = self.admit(prefetch, max_bytes)
@@ -90,7 +129,10 @@ impl State {
             }
         }
         if taken.is_empty() {
-            taken = self.held.take(max, now)?;
+            taken = self
+                .held
+                .take(max, now)
+                .map_err(|next_held| next_held.into_iter().chain(next_delayed).min())?;
         }
         for item in &mut taken {
             if !std::mem::replace(&mut item.was_returned, true)

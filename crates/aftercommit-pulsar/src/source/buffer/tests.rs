@@ -171,6 +171,26 @@ async fn message_that_is_not_due_occupies_a_prefetch_slot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn delayed_messages_of_an_ordered_subscription_do_not_block_the_others() {
+    let (buffer, generation) = buffer(2);
+    let started = Instant::now();
+    for (entry, body, seconds) in [(0, "last", 9), (1, "first", 5), (2, "second", 5)] {
+        let due = Some(started + Duration::from_secs(seconds));
+        buffer.put_when_due(&generation, arrival(member(entry, 0), 1, body, due));
+    }
+    assert!(buffer.load(&generation).has_room);
+    buffer.put_when_due(&generation, arrival(member(3, 0), 1, "now", None));
+    let now = take_ready(&buffer, 9).unwrap();
+    assert_eq!(bodies(&now), ["now"]);
+    let first = buffer.take(9).await.unwrap();
+    assert_eq!((bodies(&first), started.elapsed().as_secs()), (vec!["first"], 5));
+    assert!(take_ready(&buffer, 9).is_none(), "both slots are taken");
+    let ack = tokio::spawn(first.into_iter().next().unwrap().into_acker().ack());
+    assert_eq!(bodies(&buffer.take(9).await.unwrap()), ["second"]);
+    ack.abort();
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_partition_leaves_slots_for_the_others() {
     let (buffer, stalled) = buffer(200);
     buffer.set_partitions(4);

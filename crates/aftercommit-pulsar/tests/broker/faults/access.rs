@@ -30,7 +30,9 @@ async fn connect_error(config: Config, within: Duration) -> BrokerError {
 async fn unreachable_host_fails_fast_and_is_named() {
     let unused = test_servers::ports::reserve().unwrap();
     let port = unused.get();
-    let config = with_five_minute_timeouts(&format!("pulsar://127.0.0.1:{port}?token=hunter2"));
+    let config = with_five_minute_timeouts(&format!(
+        "pulsar://127.0.0.1:{port}?token=hunter2&accept_plaintext_credentials=true"
+    ));
     match connect_error(config, FAIL_FAST).await {
         BrokerError::Unreachable { address, reason, .. } => {
             assert_eq!(address, format!("127.0.0.1:{port}"));

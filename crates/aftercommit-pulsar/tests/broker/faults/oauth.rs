@@ -42,7 +42,9 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
             "oauth2_issuer={issuer}&oauth2_credentials={}&oauth2_audience=orders",
             file.path().display()
         );
-        with_long_timeouts(Config::new(&format!("{}&{keys}", node.url())).unwrap())
+        with_long_timeouts(
+            Config::new(&format!("{}&accept_plaintext_credentials=true&{keys}", node.url())).unwrap(),
+        )
     };
 
     let (broker, subscription) = declared(config(&issuer, SECRET), "oauth").await;

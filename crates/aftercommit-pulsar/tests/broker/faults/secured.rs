@@ -34,7 +34,8 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
     let start = || started(NodeOptions { tls: true, tokens: true, ..NodeOptions::default() });
     let node = spawn_blocking(start).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     let token = |subject: &str| node.token(subject).expect("tokens are enabled");
-    let (plain, tls) = (node.url(), node.tls_url().expect("TLS is enabled"));
+    let plain = format!("{}&accept_plaintext_credentials=true", node.url());
+    let tls = node.tls_url().expect("TLS is enabled");
     let files = node.certificates().expect("TLS is enabled");
     let operator = token("operator");
     let insecure = || with_long_timeouts(Config::new(&plain).unwrap());

@@ -84,7 +84,7 @@ async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
     let options = NodeOptions { tokens: true, extra_config: FAST_AUTH_REFRESH, ..NodeOptions::default() };
     let node =
         spawn_blocking(move || started(options)).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
-    let url = node.url();
+    let url = format!("{}&accept_plaintext_credentials=true", node.url());
     let permanent = node.token("operator").unwrap();
     let operator = with_long_timeouts(Config::new(&url).unwrap()).with_token(&permanent);
     let (_, first) = declared(operator.clone(), "expiring").await;
