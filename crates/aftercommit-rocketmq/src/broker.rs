@@ -34,7 +34,7 @@ pub struct RocketMq {
 /// # Errors
 /// - [`BrokerError::Denied`] if the access keys are wrong or missing.
 /// - [`BrokerError::Unreachable`] if no proxy responds, or its certificate is not trusted.
-/// - [`BrokerError::Config`] if the CA certificates cannot be read.
+/// - [`BrokerError::Config`] if the CA certificates cannot be read, or if access keys would be used without TLS.
 ///
 /// # Cancel safety
 /// Dropping the future has no effect on the cluster.

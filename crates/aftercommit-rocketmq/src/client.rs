@@ -55,6 +55,15 @@ impl Route {
         self.types == [proto::message_type::FIFO]
     }
 
+    /// Whether each key's messages are stored in one queue. Other topics spread them over all their queues.
+    pub(crate) fn can_keep_order(&self) -> bool {
+        let has_one_queue = match &self.brokers[..] {
+            [broker] => broker.readable_queues <= 1 && !broker.has_write_only_queue,
+            _ => false,
+        };
+        has_one_queue || self.accepts(proto::message_type::FIFO)
+    }
+
     pub(crate) fn accepts(&self, message_type: i32) -> bool {
         self.types.is_empty() || self.types.contains(&message_type)
     }
@@ -64,8 +73,9 @@ impl Client {
     /// Creates a client without connecting.
     ///
     /// # Errors
-    /// Fails if the CA certificates cannot be read.
+    /// Fails if the CA certificates cannot be read, or if access keys would be used without TLS.
     pub fn new(config: Arc<Config>) -> Result<Self, ConfigError> {
+        config.check_plaintext()?;
         let tls = match &config.authority {
             Some(file) => {
                 let pem = std::fs::read(file).map_err(|error| ConfigError::Invalid {

@@ -34,6 +34,7 @@ pub struct Config {
     pub(crate) accept_delivery_limit: bool,
     pub(crate) accept_start_position: bool,
     pub(crate) accept_unread_messages: bool,
+    pub(crate) accept_plaintext_credentials: bool,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) publish_deadline: Duration,
@@ -61,7 +62,8 @@ impl Config {
     /// query values. The query keys are named after their `with_…` methods:
     /// - `nameserver`, `cluster`, `group`, `tags`, `queues`, `cacertfile` ([`with_authority`](Self::with_authority))
     /// - `id` (`auto`, `property`, `key`)
-    /// - `true` or `false`: `fifo`, `accept_delivery_limit`, `accept_start_position`, `accept_unread_messages`
+    /// - `true` or `false`: `fifo`, `accept_delivery_limit`, `accept_start_position`, `accept_unread_messages`,
+    ///   `accept_plaintext_credentials`
     /// - in milliseconds: `invisible_time`, `connect_timeout`, `request_timeout`, `publish_deadline`
     ///
     /// # Errors
@@ -87,6 +89,7 @@ impl Config {
             accept_delivery_limit: false,
             accept_start_position: false,
             accept_unread_messages: false,
+            accept_plaintext_credentials: false,
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(10),
             publish_deadline: Duration::from_secs(10),
@@ -111,6 +114,23 @@ impl Config {
         }
         self.access_keys = Some((access_key, Secret::new(secret_key)));
         Ok(self)
+    }
+
+    /// Allows access keys without TLS (default `false`). Use it only on a trusted network.
+    #[must_use]
+    pub const fn with_accept_plaintext_credentials(mut self, accept: bool) -> Self {
+        self.accept_plaintext_credentials = accept;
+        self
+    }
+
+    /// A gRPC request's signature covers only its time, whose age the proxy does not check. It therefore works like a password.
+    pub(crate) fn check_plaintext(&self) -> Result<(), ConfigError> {
+        if self.access_keys.is_none() || self.tls || self.accept_plaintext_credentials {
+            return Ok(());
+        }
+        let reason = "its signature would be sent unencrypted, and anyone who reads it can reuse it; use a URL that starts with \
+            rocketmqs://. On a trusted network, add accept_plaintext_credentials=true to the URL instead";
+        Err(invalid("the access key", reason))
     }
 
     /// Trusts the CA certificates in this PEM file instead of the system's.
@@ -180,8 +200,8 @@ impl Config {
     }
 
     /// Requires the order of each key: `declare` creates a FIFO topic and an orderly group, and a group that is not
-    /// orderly is refused. An existing FIFO topic is detected without this; a MIXED topic needs it. An ordered
-    /// subscription implies it.
+    /// orderly is refused. An existing FIFO topic is detected without this; a MIXED topic needs it. A subscription
+    /// requires the order by itself unless it is unordered, and its new topic is then MIXED where the brokers allow that.
     #[must_use]
     pub const fn with_fifo(mut self, fifo: bool) -> Self {
         self.fifo = Some(fifo);

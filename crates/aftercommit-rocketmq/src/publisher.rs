@@ -86,7 +86,7 @@ impl RocketMqPublisher {
         match error.code() {
             Some(code::TOPIC_NOT_FOUND) => {
                 let command =
-                    create_topic_command(&self.client.config, topic, "NORMAL", self.client.config.queues);
+                    create_topic_command(&self.client.config, topic, "FIFO", self.client.config.queues);
                 refused(&destination, format!("the topic does not exist; create it with: {command}"), true)
             }
             Some(

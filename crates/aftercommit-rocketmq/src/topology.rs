@@ -21,8 +21,8 @@ pub(crate) use presence::KnownMasters;
 pub(crate) use progress::progress;
 pub(crate) use unread::unread;
 
-use crate::client::Client;
 use crate::client::proto::message_type;
+use crate::client::{Client, Route};
 use crate::config::Config;
 use crate::name::resource_name;
 
@@ -134,6 +134,31 @@ impl Subscribed {
         format!("topic {}", self.topic)
     }
 
+    /// Whether this is a source that must keep each key's order.
+    pub(crate) const fn is_ordered(&self) -> bool {
+        self.kind == message_type::FIFO
+    }
+
+    /// Refuses a topic whose type does not fit. For a source, that means one that cannot keep the required order.
+    pub(crate) fn wrong_type(&self, config: &Config, route: &Route) -> Option<Finding> {
+        let fits = if self.is_ordered() { route.can_keep_order() } else { route.accepts(self.kind) };
+        if fits {
+            return None;
+        }
+        let found = type_name(route.types.first().copied().unwrap_or_default());
+        let wanted = type_name(self.kind);
+        let command = create_topic_command(config, &self.topic, wanted, self.queues);
+        let what = format!("its message.type is {found}, but must be {wanted}");
+        let fix = format!("run `{command}`, with -r and -w set to its current number of queues");
+        if !self.is_ordered() {
+            return Some(Finding::refuse(self.place(), what, fix));
+        }
+        let what = format!("{what}, because it spreads the messages of a key over several queues");
+        let fix =
+            format!("drain it, make its other producers set a message group, and {fix}; {}", opt_out(config));
+        Some(Finding::refuse(self.place(), what, fix))
+    }
+
     /// The finding for a topic that does not exist.
     pub(crate) fn missing(&self, config: &Config) -> Finding {
         let topic = create_topic_command(config, &self.topic, type_name(self.kind), self.queues);
@@ -160,6 +185,14 @@ pub(crate) fn is_own_topic(topic: &str) -> bool {
         .iter()
         .filter_map(|suffix| topic.strip_suffix(suffix))
         .any(|rest| rest.contains("--"))
+}
+
+/// The second choice in each refusal of a source that cannot keep the order.
+fn opt_out(config: &Config) -> String {
+    let url = if config.fifo == Some(true) { "remove fifo=true from the URL and " } else { "" };
+    format!(
+        "or {url}opt out of the order of keys with Subscription::unordered(), or with unordered = true in a config file"
+    )
 }
 
 pub(crate) const fn type_name(kind: i32) -> &'static str {
@@ -226,6 +259,19 @@ mod tests {
         );
         let found = names("rocketmq://?group=GID_billing", "billing", "orders").unwrap();
         assert_eq!([&found.source.group, &found.dead.group], ["GID_billing", "orders--billing--dead"]);
+    }
+
+    #[test]
+    fn source_that_spreads_a_key_is_refused_with_both_choices() {
+        let config = Config::new("rocketmq://").unwrap();
+        let source = names("rocketmq://", "billing", "orders").unwrap().source;
+        let refusal =
+            |types: &[i32]| source.wrong_type(&config, &Route { types: types.to_vec(), brokers: Vec::new() });
+        assert_eq!(refusal(&[message_type::FIFO]), None);
+        assert_eq!(refusal(&[message_type::NORMAL, message_type::FIFO]), None);
+        let finding = refusal(&[message_type::NORMAL]).unwrap();
+        let choices = ["+message.type=FIFO", "Subscription::unordered()", "unordered = true"];
+        assert!(choices.iter().all(|choice| finding.fix().contains(choice)), "{finding}");
     }
 
     #[test]

@@ -50,3 +50,13 @@ proptest! {
         prop_assert!(!shown.contains("hunter"), "{shown}");
     }
 }
+
+#[test]
+fn access_keys_without_tls_are_refused_unless_the_url_states_it() {
+    let check = |url: &str| Config::new(url).unwrap().check_plaintext();
+    let error = check("rocketmq://me:hunter2@h").unwrap_err().to_string();
+    assert!(error.contains("accept_plaintext_credentials=true") && !error.contains("hunter2"), "{error}");
+    for url in ["rocketmq://h", "rocketmqs://me:p@h", "rocketmq://me:p@h?accept_plaintext_credentials=true"] {
+        check(url).expect(url);
+    }
+}

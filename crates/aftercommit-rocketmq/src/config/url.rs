@@ -51,6 +51,9 @@ fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
         "accept_delivery_limit" => Ok(config.with_accept_delivery_limit(flag("accept_delivery_limit")?)),
         "accept_start_position" => Ok(config.with_accept_start_position(flag("accept_start_position")?)),
         "accept_unread_messages" => Ok(config.with_accept_unread_messages(flag("accept_unread_messages")?)),
+        "accept_plaintext_credentials" => {
+            Ok(config.with_accept_plaintext_credentials(flag("accept_plaintext_credentials")?))
+        }
         "queues" => config.with_queues(number("queues", value)?),
         "invisible_time" => config.with_invisible_time(millis("invisible_time", value)?),
         "connect_timeout" => config.with_connect_timeout(millis("connect_timeout", value)?),

@@ -39,7 +39,8 @@ pub(crate) fn outgoing(
     };
     let delivery_timestamp = time(native::DELIVERY_TIMESTAMP);
     let is_ordered = route.accepts(message_type::FIFO) && delivery_timestamp.is_none();
-    let keyless = route.is_fifo().then_some(KEYLESS_GROUP.as_bytes());
+    // One group, also on a MIXED topic, keeps the order of keys that a consumer derives from the body.
+    let keyless = route.types.contains(&message_type::FIFO).then_some(KEYLESS_GROUP.as_bytes());
     let message_group = message.key.as_deref().or(keyless).filter(|_| is_ordered).map(group_of);
     let kind = kind(route, delivery_timestamp.is_some(), message_group.is_some())?;
 

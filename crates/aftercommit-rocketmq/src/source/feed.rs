@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use tokio::sync::Notify;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::acks::Acks;
@@ -21,8 +21,8 @@ pub(super) struct Feed {
     pub(super) acks: Acks,
     /// The number of the topic's readable queues on all brokers.
     pub(super) queues: Arc<AtomicUsize>,
-    /// Notified when an acknowledgement has unblocked a queue of an orderly group.
-    pub(super) unblocked: Notify,
+    /// Gets a permit whenever an acknowledgement has unblocked a queue of an orderly group. One request can unblock several.
+    pub(super) unblocked: Semaphore,
     /// Cancelled when the source is dropped or the topic is no longer on this broker, which ends its leases.
     pub(super) removed: CancellationToken,
 }

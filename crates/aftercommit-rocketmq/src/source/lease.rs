@@ -130,7 +130,7 @@ impl Lease {
         match self.feed.acks.ack(self.receipt.clone()).await {
             Some(Ok(())) => {
                 if place.as_ref().is_some_and(Place::acknowledge) {
-                    self.feed.unblocked.notify_one();
+                    self.feed.unblocked.add_permits(1);
                 }
                 Ok(match place {
                     Some(place) if place.is_behind_unacknowledged() => Settled::Staged,

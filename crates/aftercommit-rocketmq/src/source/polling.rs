@@ -35,8 +35,8 @@ impl Feed {
         let Shared { buffer, closing, health, names, .. } = &*self.shared;
         let mut ended = pin!(session.keep_alive());
         let mut polls = FuturesUnordered::new();
-        // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
-        let mut is_unblocked = false;
+        // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue, so each gets its own.
+        let mut unblocked = 0_usize;
         // After a full poll. One poll at a time cannot keep batch handlers supplied.
         let mut has_backlog = false;
         let (mut positions, mut batches) = (Positions::default(), Batches::default());
@@ -44,9 +44,12 @@ impl Feed {
             let queues = self.queues.load(Ordering::Relaxed);
             let batch =
                 if session.is_orderly { orderly::poll_size(buffer.prefetch, queues) } else { MAX_BATCH };
-            let limit = if is_unblocked || has_backlog { MAX_POLLS } else { 1 };
+            let limit = if unblocked > 0 || has_backlog { MAX_POLLS } else { 1 };
             let may_poll = polls.len() < limit && !closing.is_cancelled();
             let requested = if has_backlog { polls.len() * batch } else { 0 };
+            // A queue stays blocked for a small batch as for a full one, and never holds more than one batch. So an orderly poll
+            // asks for a full one as soon as any slot is free.
+            let awaited = if session.is_orderly { 1 } else { batch };
             tokio::select! {
                 biased;
                 Some(polled) = polls.next() => {
@@ -65,10 +68,13 @@ impl Feed {
                 }
                 error = &mut ended => return Err(error),
                 () = closing.cancelled(), if polls.is_empty() => return Ok(()),
-                () = self.unblocked.notified() => is_unblocked = true,
-                free = buffer.until_wanted(&self.place, batch, requested), if may_poll => {
-                    is_unblocked = false;
-                    polls.push(poll(session, free));
+                Ok(permit) = self.unblocked.acquire() => {
+                    permit.forget();
+                    unblocked = (unblocked + 1).min(queues.max(1));
+                }
+                free = buffer.until_wanted(&self.place, awaited, requested), if may_poll => {
+                    unblocked = unblocked.saturating_sub(1);
+                    polls.push(poll(session, if session.is_orderly { batch } else { free }));
                 }
             }
         }

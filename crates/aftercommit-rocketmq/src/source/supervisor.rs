@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_core::driver::backoff::ReconnectBackoff;
 use aftercommit_core::{BrokerError, Finding};
 use futures_util::future::join_all;
-use tokio::sync::Notify;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;
@@ -16,7 +16,6 @@ use tokio_util::sync::DropGuard;
 use super::acks::Acks;
 use super::feed::Feed;
 use super::shared::Shared;
-use crate::client::proto::message_type;
 use crate::client::{BrokerRoute, Route, Session};
 use crate::error::ClientError;
 use crate::topology::{self, Subscribed, topology_error};
@@ -91,7 +90,7 @@ impl Supervisor {
             supervisor.is_orderly &= session.is_orderly;
             *state = State::Registered(Box::new(session));
         }
-        supervisor.is_ordered = supervisor.is_orderly && route.accepts(message_type::FIFO);
+        supervisor.is_ordered = supervisor.is_orderly && route.can_keep_order();
         Ok(supervisor)
     }
 
@@ -135,6 +134,12 @@ impl Supervisor {
     /// If the route cannot be read, the known brokers stay in use.
     async fn refresh(&mut self) {
         match self.shared.client.route(&self.subscribed.topic).await {
+            // Its type has changed, or it no longer has a single queue.
+            Ok(route) if self.is_ordered && self.subscribed.is_ordered() && !route.can_keep_order() => {
+                if let Some(refusal) = self.subscribed.wrong_type(&self.shared.client.config, &route) {
+                    self.stop_feeds(&refusal);
+                }
+            }
             Ok(route) => match self.prepare_added_brokers(&route).await {
                 Ok(()) => self.follow(&route),
                 Err(error) => {
@@ -148,13 +153,18 @@ impl Supervisor {
             }
             Err(error) if error.is_missing_topic() => {
                 let missing = self.subscribed.missing(&self.shared.client.config);
-                // Leases end first, and the signal never passes through "up".
-                self.feeds.values().for_each(|entry| entry.feed.removed.cancel());
-                self.shared.health.set_down(&missing.place, &format!("{} ({})", missing.what, missing.fix()));
-                self.remove_feeds(&[]);
+                self.stop_feeds(&missing);
             }
             Err(error) => tracing::debug!(%error, "failed to refresh a route"),
         }
+    }
+
+    /// Stops reading the topic until a refresh finds it usable again.
+    fn stop_feeds(&mut self, refusal: &Finding) {
+        // Leases end first, and the signal never passes through "up".
+        self.feeds.values().for_each(|entry| entry.feed.removed.cancel());
+        self.shared.health.set_down(&refusal.place, &format!("{} ({})", refusal.what, refusal.fix()));
+        self.remove_feeds(&[]);
     }
 
     /// The first poll would otherwise create the group there with the broker's default settings and position.
@@ -186,7 +196,7 @@ impl Supervisor {
                     member,
                     acks,
                     queues: Arc::clone(&self.queues),
-                    unblocked: Notify::new(),
+                    unblocked: Semaphore::new(0),
                     removed,
                 };
                 Entry {

@@ -10,7 +10,7 @@ use aftercommit_core::history::Partition;
 use serde_json::{Value, json};
 
 use super::remoting::{Response, request};
-use super::{Names, Subscribed, mqadmin, quoted, type_name};
+use super::{Names, Subscribed, mqadmin, quoted};
 use crate::config::Config;
 use crate::error::ClientError;
 
@@ -33,6 +33,7 @@ mod op {
     pub(super) const DELETE_TOPIC_IN_BROKER: i32 = 215;
     pub(super) const DELETE_TOPIC_IN_NAME_SERVER: i32 = 216;
     pub(super) const RESET_OFFSET: i32 = 222;
+    pub(super) const GET_TOPIC_CONFIG: i32 = 351;
 }
 
 const TOPIC_NOT_EXIST: i32 = 17;
@@ -159,9 +160,14 @@ impl Admin {
     }
 
     /// Overwrites the settings of an existing topic.
-    pub(super) async fn create_topic(&self, on: &Master, topic: &Subscribed) -> Result<(), ClientError> {
-        let (queues, attributes) =
-            (topic.queues.to_string(), format!("+message.type={}", type_name(topic.kind)));
+    pub(super) async fn create_topic(
+        &self,
+        on: &Master,
+        topic: &Subscribed,
+        kind: &str,
+    ) -> Result<(), ClientError> {
+        let queues = topic.queues.to_string();
+        let attributes = format!("+message.type={kind}");
         let fields = [
             ("topic", &*topic.topic),
             ("defaultTopic", "TBW102"),
@@ -174,6 +180,11 @@ impl Admin {
             ("attributes", &attributes),
         ];
         self.call(&on.address, op::CREATE_TOPIC, &fields).await.map(drop)
+    }
+
+    pub(super) async fn is_compacted(&self, on: &Master, topic: &str) -> Result<bool, ClientError> {
+        let settings = self.json(&on.address, op::GET_TOPIC_CONFIG, &[("topic", topic)]).await?;
+        Ok(settings["attributes"]["cleanup.policy"] == "COMPACTION")
     }
 
     /// Lists all groups, because asking for one creates it.

@@ -1,11 +1,12 @@
 //! Finds missing topics, and settings that can lose messages.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Finding, Severity, Subscription};
 
 use super::groups::{Group, Groups, check_group};
-use super::{Admin, Names, Subscribed, create_topic_command, group_command, type_name, unread};
+use super::{Admin, Names, Subscribed, group_command, opt_out, unread};
 use crate::client::proto::message_type;
 use crate::client::{Client, Route};
 use crate::config::Config;
@@ -39,7 +40,8 @@ pub(crate) async fn check(
     }
     if subscription.requires_order && client.config.fifo == Some(false) {
         let what = "an ordered subscription needs a FIFO topic, but the URL has fifo=false";
-        findings.push(Finding::refuse(names.source.place(), what, "remove that key"));
+        let fix = format!("remove that key, {}", opt_out(&client.config));
+        findings.push(Finding::refuse(names.source.place(), what, fix));
     }
     // Only a warning, because an unseen finding would stop a relay wherever the brokers are not exposed.
     let unchecked = |reason: &str, fix| {
@@ -58,7 +60,7 @@ pub(crate) async fn check(
                 let fix = "allow Sub on this topic and its group until it is drained, then delete both";
                 findings.push(Finding::risk(names.retry.place(), what, fix));
             }
-            match check_brokers(&client.config, &admin, &names).await {
+            match check_brokers(&client.config, &admin, &names, subscription).await {
                 Ok(found) => findings.extend(found),
                 Err(error) => findings
                     .push(unchecked(&error.to_string(), "allow access to the name server and brokers")),
@@ -84,13 +86,8 @@ pub(super) async fn check_topics<'a>(
         };
         // A source of any type can be read.
         let is_any = subscribed.topic == names.source.topic && subscribed.kind == message_type::NORMAL;
-        if !is_any && !names.is_optional(subscribed) && !route.accepts(subscribed.kind) {
-            let (found, wanted) =
-                (route.types.first().copied().unwrap_or_default(), type_name(subscribed.kind));
-            let command = create_topic_command(&client.config, &subscribed.topic, wanted, subscribed.queues);
-            let what = format!("its message.type is {}, but must be {wanted}", type_name(found));
-            let fix = format!("run `{command}`, with -r and -w set to its current number of queues");
-            findings.push(Finding::refuse(subscribed.place(), what, fix));
+        if !is_any && !names.is_optional(subscribed) {
+            findings.extend(subscribed.wrong_type(&client.config, &route));
         }
         routes.push((subscribed, route));
     }
@@ -145,13 +142,18 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
     Ok(findings)
 }
 
-async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {
+async fn check_brokers(
+    config: &Config,
+    admin: &Admin,
+    names: &Names,
+    subscription: &Subscription,
+) -> Result<Vec<Finding>, ClientError> {
     let (mut findings, mut checked) = (Vec::new(), HashMap::new());
     for subscribed in names.used() {
         for master in admin.masters(&subscribed.topic).await? {
             if !checked.contains_key(&master.name) {
                 let settings = admin.settings(&master).await?;
-                findings.extend(check_settings(&master.name, &settings));
+                findings.extend(check_settings(subscription, &master.name, &settings));
                 checked.insert(master.name.clone(), settings);
             }
             let creates_groups =
@@ -171,10 +173,46 @@ async fn check_brokers(config: &Config, admin: &Admin, names: &Names) -> Result<
             findings.push(Finding::risk(subscribed.place(), what, "raise fileReservedTime in broker.conf"));
         }
     }
+    findings.extend(check_compaction(admin, &names.source, subscription).await?);
     Ok(findings)
 }
 
-fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Finding> {
+async fn check_compaction(
+    admin: &Admin,
+    source: &Subscribed,
+    subscription: &Subscription,
+) -> Result<Option<Finding>, ClientError> {
+    for master in admin.masters(&source.topic).await? {
+        match admin.is_compacted(&master, &source.topic).await {
+            Ok(false) => {}
+            Ok(true) => {
+                let what =
+                    "it is compacted: older messages with the same RocketMQ keys are deleted, even if unread";
+                let fix = "use a topic with cleanup.policy=DELETE";
+                return Ok(Some(Finding::drops_messages(
+                    subscription,
+                    "compaction",
+                    source.place(),
+                    what,
+                    fix,
+                )));
+            }
+            // Not an error, which would discard the findings about the brokers.
+            Err(error) => {
+                let what =
+                    format!("its cleanup.policy cannot be read, so compaction would not be noticed: {error}");
+                return Ok(Some(Finding::unchecked(source.place(), what, "allow Get on the topic")));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn check_settings(
+    subscription: &Subscription,
+    broker: &str,
+    settings: &HashMap<String, String>,
+) -> Vec<Finding> {
     let setting = |name: &str| settings.get(name).map_or("", String::as_str);
     let risk = |what: String, fix| Finding::risk(format!("broker {broker}"), what, fix);
     let mut findings = Vec::new();
@@ -199,10 +237,12 @@ fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Findi
         setting("fileReservedTime").parse::<u64>().ok().filter(|hours| *hours < MIN_RETENTION)
     {
         let what = format!("it deletes all messages after {hours} h, including unread ones and dead letters");
-        findings.push(risk(
-            what,
-            "set fileReservedTime=168 or more in broker.conf, and handle dead letters within that time",
-        ));
+        let fix = "set fileReservedTime=168 or more in broker.conf, and handle dead letters within that time";
+        findings.push(if Duration::from_hours(hours) < Finding::MIN_EXPIRY {
+            Finding::drops_messages(subscription, "fileReservedTime", format!("broker {broker}"), what, fix)
+        } else {
+            risk(what, fix)
+        });
     }
     findings
 }
@@ -211,13 +251,26 @@ fn check_settings(broker: &str, settings: &HashMap<String, String>) -> Vec<Findi
 mod tests {
     use super::*;
 
+    fn severities(subscription: &Subscription, flush: &str, role: &str, hours: &str) -> Vec<Severity> {
+        let settings = [("flushDiskType", flush), ("brokerRole", role), ("fileReservedTime", hours)];
+        let settings = HashMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        check_settings(subscription, "a", &settings).iter().map(|finding| finding.severity).collect()
+    }
+
+    #[test]
+    fn retention_under_a_day_is_refused_unless_it_is_accepted() {
+        let default = Subscription::new("c", "t").unwrap();
+        let accepting = default.clone().allow_unsafe_setting("fileReservedTime");
+        assert_eq!(severities(&default, "SYNC_FLUSH", "ASYNC_MASTER", "23"), [Severity::Refuse]);
+        assert_eq!(severities(&accepting, "SYNC_FLUSH", "ASYNC_MASTER", "23"), [Severity::Warn]);
+        assert_eq!(severities(&default, "ASYNC_FLUSH", "ASYNC_MASTER", "24"), [Severity::Warn; 2]);
+    }
+
     #[test]
     fn either_a_flush_or_a_replica_makes_a_confirmation_durable() {
-        let count = |flush: &str, role: &str, hours: &str| {
-            let settings = [("flushDiskType", flush), ("brokerRole", role), ("fileReservedTime", hours)];
-            check_settings("a", &settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
-                .len()
-        };
+        let subscription = Subscription::new("c", "t").unwrap();
+        let count =
+            |flush: &str, role: &str, hours: &str| severities(&subscription, flush, role, hours).len();
         assert_eq!(count("ASYNC_FLUSH", "ASYNC_MASTER", "72"), 2);
         assert_eq!(
             count("SYNC_FLUSH", "ASYNC_MASTER", "168") + count("ASYNC_FLUSH", "SYNC_MASTER", "720"),

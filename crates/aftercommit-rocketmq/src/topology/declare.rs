@@ -6,10 +6,11 @@ use aftercommit_core::driver::source::LossRecorder;
 use aftercommit_core::{BrokerError, Finding, Subscription};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::admin::Position;
+use super::admin::{Master, Position};
 use super::check::check_topics;
 use super::groups::configure_groups;
-use super::{Admin, Names, Subscribed, name_server, quoted, topology_error};
+use super::{Admin, Names, Subscribed, name_server, quoted, topology_error, type_name};
+use crate::client::proto::message_type;
 use crate::client::{Client, Route};
 use crate::config::Config;
 use crate::error::{ClientError, PRODUCT};
@@ -27,12 +28,18 @@ const DELETED_UNREAD: &str = "aftercommit_deleted_unread_total";
 /// Without a name server nothing can be created, and the error lists the commands for whatever is missing.
 pub(crate) async fn declare(client: &Client, subscription: &Subscription) -> Result<(), BrokerError> {
     let names = Names::new(&client.config, subscription)?;
-    if let Some(admin) = Admin::new(&client.config) {
-        create(client, &admin, &names).await?;
+    let admin = Admin::new(&client.config);
+    if let Some(admin) = &admin {
+        create_topics(client, admin, &names).await?;
     }
-    match &check_topics(client, &names).await.map_err(failed)?.1[..] {
-        [] => Ok(()),
-        [first, others @ ..] => Err(topology_error(first, others)),
+    // Before the groups: a refused consumer that then opts out of order must not find an orderly one.
+    let (_, refusals) = check_topics(client, &names).await.map_err(failed)?;
+    if let [first, others @ ..] = &refusals[..] {
+        return Err(topology_error(first, others));
+    }
+    match &admin {
+        Some(admin) => create_groups(client, admin, &names).await,
+        None => Ok(()),
     }
 }
 
@@ -40,7 +47,7 @@ fn failed(error: ClientError) -> BrokerError {
     error.into_broker_error("declare the topology")
 }
 
-async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), BrokerError> {
+async fn create_topics(client: &Client, admin: &Admin, names: &Names) -> Result<(), BrokerError> {
     // Retries and dead letters are stored on the source's brokers, and so are as durable as the source.
     let mut masters = admin.masters(&names.source.topic).await.map_err(failed)?;
     if masters.is_empty() {
@@ -55,13 +62,43 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
     }
     for subscribed in names.used() {
         if admin.masters(&subscribed.topic).await.map_err(failed)?.is_empty() {
+            let kind = new_type(&client.config, admin, subscribed, &masters).await.map_err(failed)?;
             for master in &masters {
-                admin.create_topic(master, subscribed).await.map_err(failed)?;
+                admin.create_topic(master, subscribed, kind).await.map_err(failed)?;
             }
             registered(admin, subscribed, masters.len()).await.map_err(failed)?;
         }
         visible(client, subscribed).await.map_err(failed)?;
     }
+    Ok(())
+}
+
+/// A FIFO topic rejects other producers' messages without a message group. A MIXED one accepts them and orders the rest, but
+/// brokers allow that type only with `enableMixedMessageType`.
+async fn new_type(
+    config: &Config,
+    admin: &Admin,
+    subscribed: &Subscribed,
+    masters: &[Master],
+) -> Result<&'static str, ClientError> {
+    let own = type_name(subscribed.kind);
+    if subscribed.kind != message_type::FIFO || config.fifo == Some(true) {
+        return Ok(own);
+    }
+    for master in masters {
+        let allows_mixed = match admin.settings(master).await {
+            // The user may create topics, but not read the broker's settings.
+            Err(error) if error.code().is_some() => false,
+            settings => settings?.get("enableMixedMessageType").is_some_and(|value| value == "true"),
+        };
+        if !allows_mixed {
+            return Ok(own);
+        }
+    }
+    Ok("MIXED")
+}
+
+async fn create_groups(client: &Client, admin: &Admin, names: &Names) -> Result<(), BrokerError> {
     match configure_groups(client, admin, names).await {
         // Such a consumer needs only read access. The startup check verifies its group.
         Err(error) if error.code().is_some() && !names.has_failures_at_broker => {}

@@ -10,7 +10,7 @@ use aftercommit_core::Finding;
 use serde_json::{Value, json};
 
 use super::admin::Master;
-use super::{Admin, Names, Subscribed, UNLIMITED_RETRIES, group_command};
+use super::{Admin, Names, Subscribed, UNLIMITED_RETRIES, group_command, opt_out};
 use crate::client::proto::message_type;
 use crate::client::{Client, Route};
 use crate::config::Config;
@@ -156,8 +156,12 @@ pub(super) fn check_group(
         findings.push(Finding::refuse(&place, what, format!("run `{command}`")));
     } else if !is_orderly && (requires_order || route.is_fifo()) {
         let what = "it is not orderly, so it receives the messages of a key out of order";
-        let finding = if requires_order { Finding::refuse } else { Finding::warn };
-        findings.push(finding(&place, what, switch_to_orderly(config, group)));
+        let switch = switch_to_orderly(config, group);
+        findings.push(if requires_order {
+            Finding::refuse(&place, what, format!("{switch}; {}", opt_out(config)))
+        } else {
+            Finding::warn(&place, what, switch)
+        });
     }
     findings
 }
@@ -165,7 +169,7 @@ pub(super) fn check_group(
 /// An orderly group does not read the redeliveries from before the switch, so there must be none.
 pub(super) fn switch_to_orderly(config: &Config, group: &str) -> String {
     format!(
-        "pause the producers, consume without fifo=true or ordered() until no message is waiting or in flight, and only then run `{}`",
+        "pause the producers, consume unordered and without fifo=true until no message is waiting or in flight, and only then run `{}`",
         group_command(config, group, true)
     )
 }
@@ -180,7 +184,7 @@ mod tests {
 
     fn severity(query: &str, kind: i32, settings: &[(bool, i64)]) -> Option<Severity> {
         let config = Config::new(&format!("rocketmq://?{query}")).unwrap();
-        let names = Names::new(&config, &Subscription::new("c", "t").unwrap()).unwrap();
+        let names = Names::new(&config, &Subscription::new("c", "t").unwrap().failures_at_broker()).unwrap();
         let settings: Vec<_> =
             settings.iter().map(|&(is_orderly, retries)| Group { is_orderly, retries }).collect();
         let route = Route { types: vec![kind], brokers: Vec::new() };
@@ -207,6 +211,18 @@ mod tests {
         let route = Route { types: vec![NORMAL], brokers: Vec::new() };
         let group = Group { is_orderly: false, retries: DEFAULT_RETRIES };
         assert_eq!(check_group(&config, &names, &names.source, &route, &[group])[0].severity, Refuse);
+    }
+
+    #[test]
+    fn non_orderly_group_of_a_default_subscription_is_refused_with_both_choices() {
+        let config = Config::new("rocketmq://").unwrap();
+        let names = Names::new(&config, &Subscription::new("c", "t").unwrap()).unwrap();
+        let route = Route { types: vec![FIFO], brokers: Vec::new() };
+        let group = Group { is_orderly: false, retries: SAFE_RETRIES };
+        let findings = check_group(&config, &names, &names.source, &route, &[group]);
+        let [finding] = &findings[..] else { panic!("{findings:?}") };
+        assert_eq!(finding.severity, Refuse);
+        assert!(finding.fix().contains("-o true") && finding.fix().contains("unordered = true"), "{finding}");
     }
 
     #[test]
