@@ -166,9 +166,9 @@ mod memory {
 /// | URL | Broker |
 /// |---|---|
 /// | `amqp://user:password@host:5672/vhost` | RabbitMQ; `amqps:` for TLS |
-/// | `kafka://user:password@host:9092,host2:9092` | Kafka; `kafkas:` for TLS |
+/// | `kafkas://user:password@host:9092,host2:9092` | Kafka; `kafka:` without TLS |
 /// | `pulsar://host:6650/tenant/namespace` | Pulsar; `pulsar+ssl:` for TLS |
-/// | `rocketmq://access_key:secret_key@host:8081` | RocketMQ; `rocketmqs:` for TLS |
+/// | `rocketmqs://access_key:secret_key@host:8081` | RocketMQ; `rocketmq:` without TLS |
 /// | `postgres://user:password@host:5432/database` | Tables in PostgreSQL |
 /// | `sqlqueue:path/to/queue.db` | A queue file, created if it is missing |
 /// | `memory:` | A new, empty broker in this process, in real time |

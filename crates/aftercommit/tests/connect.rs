@@ -73,14 +73,14 @@ async fn unencoded_password_before_a_host_list_is_explained_and_not_shown() {
 #[cfg(feature = "kafka")]
 #[tokio::test]
 async fn unavailable_kafka_is_named_without_its_password() {
-    let text = refused("kafka://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
+    let text = refused("kafkas://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
 }
 
 #[cfg(feature = "pulsar")]
 #[tokio::test]
 async fn unavailable_pulsar_is_named_without_its_token() {
-    let url = "pulsar://127.0.0.1:1,127.0.0.1:2?admin=http://127.0.0.1:3&token=hunter2";
+    let url = "pulsar://127.0.0.1:1,127.0.0.1:2?admin=http://127.0.0.1:3&token=hunter2&accept_plaintext_credentials=true";
     let text = refused(url).await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
     for url in [
@@ -102,7 +102,10 @@ async fn unavailable_pulsar_is_named_without_its_token() {
 #[cfg(feature = "rocketmq")]
 #[tokio::test]
 async fn unavailable_rocketmq_is_named_without_its_secret_key() {
-    let text = refused("rocketmq://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
+    let text = refused("rocketmq://user:hunter2@127.0.0.1:1,127.0.0.1:2?accept_plaintext_credentials=true")
+        .await
+        .unwrap()
+        .to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
     assert_eq!(aftercommit::driver::product_of("rocketmqs://one,two:7?fifo=true").unwrap().name, "rocketmq");
 }

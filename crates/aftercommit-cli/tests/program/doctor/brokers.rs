@@ -70,7 +70,7 @@ fn kafka_replication_retention_size_start_and_checksums_are_checked() {
     let found = check(&format!("{url}?start=latest"), "orders", 1);
     assert_named(&found, "risk", &["orders.c.dead", "replica"]);
     assert_named(&found, "risk", &["topic orders:", "min.insync.replicas is 1"]);
-    assert_named(&found, "risk", &["topic orders:", "kept for 1 h only"]);
+    assert_named(&found, "error", &["topic orders:", "kept for 1 h only"]);
     assert_named(&found, "risk", &["orders.c.dead", "dead letters are deleted after"]);
     assert_named(&found, "risk", &["start=latest"]);
     assert_named(&found, "warning", &["orders.c.dead", "max.message.bytes"]);
@@ -85,7 +85,7 @@ fn pulsar_expiry_and_batch_acknowledgements_are_reported() {
     declare(&url, &topic);
     assert_named(&check(&url, &topic, 0), "unchecked", &["batch index acknowledgements"]);
     operator.set_on_topic(&topic, "messageTTL", &json!(60)).unwrap();
-    assert_named(&check(&url, &topic, 1), "risk", &[&topic, "messageTTL"]);
+    assert_named(&check(&url, &topic, 1), "error", &[&topic, "messageTTL"]);
     ["", ".c.dead", ".c.retry"]
         .iter()
         .for_each(|suffix| operator.delete_topic(&format!("{topic}{suffix}")).unwrap());

@@ -50,7 +50,11 @@ async fn on_kafka() -> Urls {
     let mut refusing = Vec::new();
     for (index, listener) in node.proxied().iter().enumerate() {
         proxies::kafka(*listener, [Refusal::Unsupported, Refusal::ErrorCode][index % 2]).await;
-        let login = if index < 2 { String::new() } else { format!("?tokenfile={}", token.path().display()) };
+        let login = if index < 2 {
+            String::new()
+        } else {
+            format!("?security.protocol=sasl_plaintext&tokenfile={}", token.path().display())
+        };
         refusing.push(format!("kafka://127.0.0.1:{}{login}", listener.advertised));
     }
     Urls { direct: format!("kafka://{}", node.bootstrap()), refusing, _kafka: Some((node, token)) }

@@ -8,6 +8,7 @@ use aftercommit_inbox::Retention;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 
 use super::fixture::{Shop, consumer};
+use crate::instance::Instance;
 
 on_each_broker!(retention_outlasts_the_oldest_message_by_the_republishing_time);
 
@@ -26,7 +27,8 @@ async fn retention_outlasts_the_oldest_message_by_the_republishing_time(product:
     let shop = Shop::at(product, url).await;
     // On Pulsar, another subscription's backlog keeps the messages.
     shop.declare(&shop.subscription_of("idle")).await;
-    let instance = shop.start().await;
+    let accepting = shop.subscription().allow_unsafe_setting("fileReservedTime");
+    let instance = Instance::start(shop.service(&shop.url).consumer_with(accepting, consumer)).await;
     shop.publish(0..5).await;
     let published_at = Instant::now();
     shop.expect(0..5).await;
