@@ -7,6 +7,8 @@ mod mapping_tests;
 #[cfg(feature = "config")]
 mod mirror;
 #[cfg(feature = "config")]
+mod order;
+#[cfg(feature = "config")]
 mod post_keys;
 mod posting;
 pub(crate) mod process;
@@ -14,6 +16,8 @@ pub(crate) mod process;
 mod read;
 #[cfg(feature = "config")]
 mod relay;
+#[cfg(feature = "config")]
+mod root;
 #[cfg(feature = "config")]
 mod routes;
 #[cfg(feature = "config")]
@@ -69,7 +73,10 @@ pub(crate) struct Config {
     relay: Option<RelayTable>,
     pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
-    pub(crate) circuit_breaker: bool,
+    /// `None` if the file leaves it to the default, which is on.
+    pub(crate) prune: Option<bool>,
+    /// Likewise.
+    pub(crate) circuit_breaker: Option<bool>,
     /// Messages per period.
     pub(crate) rate_limit: Option<(u32, Duration)>,
     pub(crate) lanes: Option<(usize, Location)>,
@@ -103,11 +110,11 @@ impl Config {
         let bytes = bytes.map_err(|error| {
             CommandError::Usage(format!("failed to read the config file {file}: {error}"))
         })?;
-        let mut config = Self::parse(&file, &bytes, database)?;
+        let config = Self::parse(&file, &bytes, database)?;
         // Only a command that needs the URL reports what is wrong with it.
         let template = config.broker.as_ref().map(|(template, _)| template.to_string());
         if let Some(url) = broker_url(None, Some(&config)).ok().flatten().or(template) {
-            config.adapt_to_broker(&url)?;
+            config.check_failure_storage(&url)?;
         }
         Ok(config)
     }
@@ -117,18 +124,16 @@ impl Config {
         self.broker.as_ref().is_some_and(|(template, _)| template.starts_with("postgres"))
     }
 
-    /// On a broker that cannot keep failures, they default to the database.
-    pub(crate) fn adapt_to_broker(&mut self, url: &str) -> Result<(), CommandError> {
+    /// Refuses failures at a broker that cannot keep them.
+    pub(crate) fn check_failure_storage(&self, url: &str) -> Result<(), CommandError> {
         let scheme = url.split(':').next().unwrap_or_default();
         let needs_database = PRODUCTS.iter().any(|it| it.schemes.contains(&scheme) && !it.keeps_failures);
-        if !needs_database || !self.first().has_failures_at_broker() {
-            return Ok(());
+        match &self.failures_at {
+            Some(at) if needs_database && self.first().has_failures_at_broker() => {
+                Err(at.error("this broker keeps no retries or dead letters; remove it"))
+            }
+            _ => Ok(()),
         }
-        if let Some(at) = &self.failures_at {
-            return Err(at.error("this broker keeps no retries or dead letters; set failures = \"database\""));
-        }
-        self.subscriptions.iter_mut().for_each(|it| it.failures = FailureStorage::Database);
-        Ok(())
     }
 
     pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CommandError> {
@@ -171,9 +176,9 @@ impl Config {
         self.subscriptions.iter().filter(|it| !self.mirrors.contains_key(&it.source))
     }
 
-    /// Whether the retention follows the broker's. Statements keep their records for ever by default, and share the mirrors' inbox.
-    pub(crate) fn derives_retention(&self) -> bool {
-        self.retention.is_none() && (self.posting.is_some() || self.routed().next().is_none())
+    /// Whether the retention follows the broker's, or `None` if it does so by default.
+    pub(crate) const fn stated_pruning(&self) -> Option<bool> {
+        if self.retention.is_some() { Some(false) } else { self.prune }
     }
 
     /// The source, unless there are several.

@@ -40,11 +40,9 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     serve::accept_topic_prefix(&mut files)?;
     let brokers = broker_urls(args, &configs(&files))?;
     let target = Target::of(args, &configs(&files))?;
-    // As a `Service` does. A sidecar often starts before its servers.
-    let waits_by_default = !args.check && files.iter().any(|file| file.posts.is_some());
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
-        let program = startup::begin(&args.service, waits_by_default, stop).await?;
+        let program = startup::begin(&args.service, !args.check, stop).await?;
         let purpose = if args.check { Purpose::Check } else { Purpose::Service };
         let Some(database) = target.open(&program, purpose).await? else { return Ok(exit::OK) };
         let result = if args.check {

@@ -140,7 +140,8 @@ impl Subject {
     }
 
     fn derives_retention(&self) -> bool {
-        self.retention.is_none() && self.config.as_ref().is_some_and(Config::derives_retention)
+        self.retention.is_none()
+            && self.config.as_ref().is_some_and(|config| config.stated_pruning() != Some(false))
     }
 
     /// With `stop`, it tells the terminal what it waits for.
@@ -198,7 +199,7 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
         return Some(Finding::warn(
             "the inbox retention",
             what,
-            "set `retention`, such as 7d; for a Rust consumer that has one, pass --retention",
+            "enable pruning, or set `retention`, such as 7d; for a Rust consumer that prunes, pass --retention",
         ));
     };
     let place = format!("the inbox retention of {}", format_duration(age));
@@ -210,7 +211,7 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
         .then(|| Finding::risk(place, what, "raise it to more than the longest outage, such as 7d"))
 }
 
-/// Gives the subscriptions the retention that a mirror would choose.
+/// Gives the subscriptions the retention that their consumer would derive.
 async fn derive_retention(
     broker: &dyn Broker,
     subscriptions: &mut [Subscription],

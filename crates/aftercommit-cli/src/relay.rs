@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
     let store_args = args.store.with_config(config).for_relay(lanes);
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
-        let program = startup::begin(&args.service, previous_url.is_some(), stop).await?;
+        let program = startup::begin(&args.service, true, stop).await?;
         let open = async || {
             let previous_broker = connect_previous(previous_url.as_deref()).await?;
             let database =
@@ -89,7 +89,7 @@ impl Job<'_> {
         let beside = async {
             if program.handle().started().await {
                 output::err("publishing events; press Ctrl-C to stop");
-                report_pauses(program, self.settings).await;
+                report_pauses(program).await;
             }
             Ok::<(), Infallible>(())
         };
@@ -121,18 +121,17 @@ fn retry_advice(id: &str, store: &StoreArgs) -> String {
 }
 
 /// Prints when the relay of a started service pauses and resumes, until the shutdown begins.
-pub(crate) async fn report_pauses(program: &Program, settings: &[&RelaySettings]) {
+pub(crate) async fn report_pauses(program: &Program) {
     let stopping = program.handle().stopping();
     let Some(signals) = program.relay_signals() else { return stopping.await };
-    let suggests_database = settings.iter().any(|settings| settings.consumers.assumes_failures_at_broker());
     tokio::select! {
         () = stopping => {}
-        () = report_health_changes(&signals, suggests_database) => {}
+        () = report_health_changes(&signals) => {}
     }
 }
 
 /// Prints when a component becomes unhealthy and when it recovers. Never returns.
-async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
+async fn report_health_changes(signals: &[Signal]) {
     let mut known = vec![None; signals.len()];
     loop {
         for (signal, known) in signals.iter().zip(&mut known) {
@@ -141,12 +140,7 @@ async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
                 // Report an outage once, although its reason may change with each attempt.
                 Some(_) if known.is_some() => continue,
                 Some(reason) => {
-                    output::warn(format!("publishing paused: {}: {}", signal.part(), inert(reason)));
-                    if suggests_database && signal.part() == "routes" {
-                        output::err(
-                            "a consumer with failures in the database has no dead-letter queue; for such a consumer, pass --failures database",
-                        );
-                    }
+                    output::warn(format!("publishing paused: {}: {}", signal.part(), inert(reason)))
                 }
                 None if known.is_some() => output::err(format!("publishing resumed: {}", signal.part())),
                 None => {}

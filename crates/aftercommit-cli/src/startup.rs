@@ -65,7 +65,9 @@ pub(crate) fn failed(error: ServiceError) -> CommandError {
     };
     let advice = match (&error, of_consumer) {
         (ServiceError::Config(_) | ServiceError::Relay(RelayError::Config(_)), _)
-        | (_, Some(ConsumerError::Config(_))) => return CommandError::Usage(describe(&error)),
+        | (_, Some(ConsumerError::Config(_) | ConsumerError::Unstated(_))) => {
+            return CommandError::Usage(describe(&error));
+        }
         _ if error.is_retryable() => None,
         (ServiceError::Migrate(_) | ServiceError::Check(_), _) | (_, Some(ConsumerError::Store(_))) => {
             Some(INBOX_ADVICE)

@@ -11,6 +11,17 @@ pub struct Choice {
     pub accept: String,
 }
 
+impl Choice {
+    /// Adds those of `more` that `choices` lacks. The sources of one consumer share most of their choices.
+    pub fn add_new(choices: &mut Vec<Self>, more: Vec<Self>) {
+        for choice in more {
+            if !choices.contains(&choice) {
+                choices.push(choice);
+            }
+        }
+    }
+}
+
 impl std::fmt::Display for Choice {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(

@@ -94,7 +94,7 @@ pub mod identity {
 
 /// For stores: how a consumer chooses ordering keys.
 pub mod key_rule {
-    pub use crate::key_rule::{DeriveKeys, KeyRule, keyless, keyless_partition};
+    pub use crate::key_rule::{DeriveKeys, KEYLESS, KeyRule, keyless, keyless_partition};
 }
 
 /// The broker-independent message type.

@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{BoxFuture, Message};
 
-/// Databases store it, so it must not change.
-const KEYLESS: &str = "keyless:";
+/// The start of each key that [`keyless`] returns. Databases store it, so it must not change.
+pub const KEYLESS: &str = "keyless:";
 
 /// Returns each message's derived key, or else its own. The error is the reason of an outage.
 pub type DeriveKeys =
@@ -23,6 +23,7 @@ pub type DeriveKeys =
 pub struct KeyRule {
     id: u64,
     orders_keyless: bool,
+    passes_keyless_dead_letters: bool,
     derive: AssertUnwindSafe<Option<DeriveKeys>>,
     cache: AssertUnwindSafe<OnceLock<Box<dyn Any + Send + Sync>>>,
 }
@@ -31,16 +32,33 @@ impl KeyRule {
     /// Creates a rule. A key function comes with a version, which no different function may have.
     #[must_use]
     pub fn new(function: Option<(String, DeriveKeys)>, orders_keyless: bool) -> Arc<Self> {
+        Arc::new(Self::blocking(function, orders_keyless))
+    }
+
+    /// Creates a rule under which messages without a key are ordered, but do not wait behind a dead letter.
+    #[must_use]
+    pub fn passing_keyless_dead_letters(function: Option<(String, DeriveKeys)>) -> Arc<Self> {
+        Arc::new(Self { passes_keyless_dead_letters: true, ..Self::blocking(function, true) })
+    }
+
+    fn blocking(function: Option<(String, DeriveKeys)>, orders_keyless: bool) -> Self {
         let (version, derive) = function.unzip();
         let flags = [orders_keyless, version.is_some()].map(u8::from);
         let hash = Sha256::new_with_prefix(flags).chain_update(version.unwrap_or_default()).finalize();
         let id = u64::from_be_bytes(std::array::from_fn(|index| hash[index]));
-        Arc::new(Self {
+        Self {
             id,
             orders_keyless,
+            passes_keyless_dead_letters: false,
             derive: AssertUnwindSafe(derive),
             cache: AssertUnwindSafe::default(),
-        })
+        }
+    }
+
+    /// Whether a dead letter of a [`keyless`] key blocks it only where the dead letter is provisional.
+    #[must_use]
+    pub const fn passes_keyless_dead_letters(&self) -> bool {
+        self.passes_keyless_dead_letters
     }
 
     /// Identifies the rule in every process.

@@ -270,7 +270,13 @@ impl Subscription {
     /// Whether its order was chosen, and is no default.
     #[must_use]
     pub const fn states_order(&self) -> bool {
-        self.stated_order.is_some() || self.has_failures_at_broker()
+        self.stated_order.is_some()
+    }
+
+    /// Whether messages without a key continue after a dead letter, although those with a key wait. That is the default.
+    #[must_use]
+    pub const fn passes_keyless_dead_letters(&self) -> bool {
+        matches!((self.order(), self.stated_blocking), (KeyOrder::ByKey, Blocking::Nothing))
     }
 
     /// Whether the place of its failures was chosen, and is no default. A stated order of keys needs the database.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::broker::{Broker, BrokerError, Finding};
+use crate::broker::{Broker, BrokerError};
+use crate::finding::Finding;
 use crate::handover::Handover;
 use crate::history::{History, Partition};
 use crate::message::Message;
@@ -152,6 +153,10 @@ impl<W: BrokerWrapper> Broker for W {
 
     fn has_exact_counts(&self) -> bool {
         self.inner().has_exact_counts()
+    }
+
+    fn is_always_ordered(&self) -> bool {
+        self.inner().is_always_ordered()
     }
 
     async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {

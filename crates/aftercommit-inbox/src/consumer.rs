@@ -1,6 +1,7 @@
 //! The consumer and its builder methods.
 
 pub(crate) mod advice;
+pub(crate) mod embedding;
 pub(crate) mod handle;
 pub(crate) mod losses;
 mod messages;
@@ -20,7 +21,7 @@ use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
-use crate::retention::Retention;
+use crate::retention::{Pruning, Retention};
 use crate::scheduler::breaker::Selection;
 use crate::settings::Settings;
 use crate::settle::dead_lettered::{DeadLettered, OnDeadLetter};
@@ -31,7 +32,7 @@ use crate::store::erased::AnyStore;
 ///
 /// For each message it begins a transaction, claims the message id, calls the handler and commits. Only then does it
 /// acknowledge the message. After a crash at any point, the broker redelivers the message, and the inbox skips it if it
-/// was committed. `aftercommit::Service` runs consumers with the settings recommended for production.
+/// was committed. It has the same defaults as `aftercommit::Service`, which also migrates, declares and runs a relay.
 ///
 /// ```no_run
 /// # use aftercommit_core::{Broker, Failure, Subscription};
@@ -59,6 +60,7 @@ pub struct Consumer<S: InboxStore> {
 }
 
 /// A [`Consumer`] that is starting or running, and no longer needs the type of its store.
+#[derive(Clone)]
 pub(crate) struct AnyConsumer {
     pub(crate) store: Arc<dyn AnyStore>,
     pub(crate) mode: Arc<Mode>,
@@ -73,7 +75,7 @@ impl AnyConsumer {
     }
 }
 
-/// Clones share the store and the handler. Start a clone to be able to repeat a failed start.
+/// Clones share the store and the handler.
 impl<S: InboxStore> Clone for Consumer<S> {
     fn clone(&self) -> Self {
         Self {
@@ -206,14 +208,30 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Deletes this consumer's old inbox records in the background; see [`retention`](crate::retention). Takes a [`Retention`]
-    /// or a [`Duration`]. Default: records are kept for ever.
+    /// or a [`Duration`]. Default: one that is [derived](Self::prune) from its sources.
     #[must_use]
     pub fn retention(mut self, retention: impl Into<Retention>) -> Self {
         self.retention = Some(retention.into());
         self
     }
 
-    /// Keeps the backlog through an outage of what the handler calls. Default: off.
+    /// Whether it prunes its inbox if it has no [retention](Self::retention) of its own. Default: `true`.
+    ///
+    /// A record is kept for the time that [`Retention::for_sources`] derives. If that is unlimited or unknown, nothing is pruned.
+    #[must_use]
+    pub const fn prune(mut self, is_enabled: bool) -> Self {
+        self.settings.pruning = if is_enabled { Pruning::Enabled } else { Pruning::Disabled };
+        self
+    }
+
+    /// Whether its start waits for an unavailable database or broker, with a backoff of up to 5 s. Default: `true`.
+    #[must_use]
+    pub const fn wait_for_servers(mut self, is_enabled: bool) -> Self {
+        self.settings.waits_for_servers = is_enabled;
+        self
+    }
+
+    /// Keeps the backlog through an outage of what the handler calls. This is the default.
     ///
     /// A transient failure then spends an attempt only if another message of the source has succeeded, on any instance, since this
     /// one first failed or last spent one. Otherwise it is retried within 5 s. Five such failures in a row open the breaker: the
@@ -231,6 +249,14 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub const fn circuit_breaker(mut self) -> Self {
         self.settings.breaker.selection = Selection::All;
+        self
+    }
+
+    /// Turns the [circuit breaker](Self::circuit_breaker) off. Every transient failure then spends an attempt, so a long outage
+    /// dead-letters the backlog.
+    #[must_use]
+    pub const fn without_circuit_breaker(mut self) -> Self {
+        self.settings.breaker.selection = Selection::None;
         self
     }
 
@@ -411,7 +437,7 @@ impl<S: InboxStore> Consumer<S> {
         self.mode.is_verified()
     }
 
-    /// Whether a [circuit breaker](Self::circuit_breaker) is set.
+    /// Whether its [circuit breaker](Self::circuit_breaker) is on.
     #[must_use]
     pub const fn has_circuit_breaker(&self) -> bool {
         !matches!(self.settings.breaker.selection, Selection::None)

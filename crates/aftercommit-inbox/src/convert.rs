@@ -17,8 +17,8 @@ use crate::settings::Settings;
 const MAX_DERIVED_KEY: usize = 256;
 
 const KEYLESS: &str = "an ordered subscription has received a message without a key; all such messages of a queue or partition run \
-    one at a time, and one dead letter blocks them all. Have the producer set a key, as Event::with_aggregate_id does, or derive one \
-    with Consumer::key_from; if this is intended, call Consumer::ordered_keyless";
+    one at a time, and one dead letter blocks them all. Have the producer set a key, as Event::with_aggregate_id does, derive one \
+    with Consumer::key_from, or choose Subscription::ordered_by_key; if this is intended, call Consumer::ordered_keyless";
 
 /// A message after the converters. It is not kept while the delivery waits, because the memory budget counts only the original.
 pub(crate) struct Converted {

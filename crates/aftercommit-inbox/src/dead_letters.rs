@@ -92,6 +92,7 @@ impl DeadLetters {
     /// ignored.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
+        let subscription = subscription.unordered().failures_at_broker();
         let retention = DEFAULT_RETENTION;
         let idle_timeout = Duration::from_secs(1);
         Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: u16::MAX }

@@ -8,6 +8,7 @@
 pub(crate) mod announce;
 mod broker_move;
 mod changes;
+pub(crate) mod choices;
 pub(crate) mod declare;
 pub(crate) mod rebuild;
 pub(crate) mod record;

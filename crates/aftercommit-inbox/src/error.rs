@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::driver::Choice;
 use aftercommit_core::{BrokerError, ConfigError, Finding, SourceError};
 
 use crate::store::StoreError;
@@ -22,6 +23,9 @@ pub enum ConsumerError {
     /// The broker's topology would break the delivery guarantee.
     #[error("the broker's settings break the delivery guarantee: {}", list(.0))]
     Topology(Vec<Finding>),
+    /// A deployed consumer would take a default that changes what happens to its data.
+    #[error("a deployed consumer does not take these defaults by itself: {}", numbered(.0))]
+    Unstated(Vec<Choice>),
     /// The source failed and cannot recover by reconnecting.
     #[error("failed to receive from the broker")]
     Source(#[from] SourceError),
@@ -39,7 +43,7 @@ impl ConsumerError {
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
-            Self::Config(_) | Self::Topology(_) => false,
+            Self::Config(_) | Self::Topology(_) | Self::Unstated(_) => false,
             Self::Store(error) => error.is_retryable(),
             Self::Broker(error) => error.is_retryable(),
             Self::Source(_) | Self::LaneEnded | Self::ShutdownTimedOut(_) => true,
@@ -49,4 +53,9 @@ impl ConsumerError {
 
 fn list(findings: &[Finding]) -> String {
     findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+fn numbered(choices: &[Choice]) -> String {
+    let items = choices.iter().zip(1_u32..).map(|(choice, number)| format!("({number}) {choice}"));
+    items.collect::<Vec<_>>().join(". ")
 }

@@ -42,6 +42,17 @@ const WHAT: &str = "the inbox retention";
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) const MAX_REPORT_INTERVAL: Duration = Duration::from_mins(1);
 
+/// Whether a consumer without a [`Retention`] of its own derives one from its sources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pruning {
+    /// It does, unless it has kept older records so far.
+    Unstated,
+    Enabled,
+    Disabled,
+    /// Its service has derived one, or has found that none is safe.
+    Derived,
+}
+
 /// How long a consumer keeps its inbox records; see [`Consumer::retention`](crate::Consumer::retention).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -107,6 +118,11 @@ impl Retention {
         Ok((age <= MAX_AGE).then(|| Self { republishing: Some(republishing), ..Self::new(age) }))
     }
 
+    /// Whether it follows the replay windows of its sources.
+    pub(crate) const fn is_derived(&self) -> bool {
+        self.republishing.is_some()
+    }
+
     /// The age that a record of this source needs now, or `None` if that is unlimited or unknown. Cancel safe.
     pub(crate) async fn current_age(
         &self,
@@ -158,7 +174,7 @@ impl Retention {
             return Err(ConfigError::Zero { what: WHAT });
         }
         if self.age > MAX_AGE {
-            let reason = "it exceeds 100 years; leave it unset to keep records for ever".to_owned();
+            let reason = "it exceeds 100 years; disable pruning to keep records for ever".to_owned();
             return Err(ConfigError::Invalid { what: WHAT, reason });
         }
         if self.age < REDELIVERY_TIME {

@@ -11,7 +11,7 @@ use crate::convert::hooks::Hooks;
 use crate::handler::mixed_types::MixedTypes;
 use crate::maintenance::Ticks;
 use crate::rate_limit::RateLimit;
-use crate::retention::Retention;
+use crate::retention::Pruning;
 use crate::scheduler::breaker;
 
 pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
@@ -25,6 +25,8 @@ pub(crate) struct Settings {
     pub(crate) deadline: Option<Duration>,
     pub(crate) shutdown: Duration,
     pub(crate) is_shutdown_set: bool,
+    pub(crate) waits_for_servers: bool,
+    pub(crate) pruning: Pruning,
     pub(crate) check_every: Duration,
     pub(crate) declares_when_missing: bool,
     pub(crate) lag_every: Option<Duration>,
@@ -71,6 +73,8 @@ impl Default for Settings {
             max_wait: Duration::ZERO,
             deadline: Some(DEFAULT_DEADLINE),
             shutdown: Duration::from_secs(30),
+            waits_for_servers: true,
+            pruning: Pruning::Unstated,
             check_every: Duration::from_secs(60),
             declares_when_missing: false,
             lag_every: Some(Duration::from_secs(30)),
@@ -137,7 +141,7 @@ pub(crate) struct Sizes {
 
 impl Settings {
     /// Sets the values that depend on other settings.
-    pub(crate) fn resolve(&mut self, is_leased: bool, retention: Option<&Retention>) {
+    pub(crate) fn resolve(&mut self, is_leased: bool) {
         // `Duration::MAX` would overflow an `Instant`.
         self.shutdown = self.shutdown.min(Duration::from_hours(24 * 365));
         // An abandoned transaction is rolled back, but an abandoned call is repeated.
@@ -146,10 +150,6 @@ impl Settings {
         }
         if let Some(limit) = self.rate_limit.filter(|_| !is_leased) {
             self.max_batch = self.max_batch.min(limit.messages_in(Duration::from_secs(1)));
-        }
-        // A duplicate may be applied while its original waits.
-        if let Some(retention) = retention {
-            self.max_retry_after = self.max_retry_after.min(retention.age / 2);
         }
     }
 
@@ -334,7 +334,7 @@ mod tests {
     #[test]
     fn unlimited_shutdown_timeout_has_a_deadline() {
         let mut settings = Settings { shutdown: Duration::MAX, ..Settings::default() };
-        settings.resolve(false, None);
+        settings.resolve(false);
         assert!(tokio::time::Instant::now().checked_add(settings.shutdown).is_some());
     }
 
@@ -342,7 +342,7 @@ mod tests {
     fn default_shutdown_timeout_outlasts_a_lease_handlers_deadline() {
         let resolved = |is_leased, is_shutdown_set| {
             let mut settings = Settings { is_shutdown_set, ..Settings::default() };
-            settings.resolve(is_leased, None);
+            settings.resolve(is_leased);
             settings.shutdown.as_secs()
         };
         assert_eq!([resolved(true, false), resolved(true, true), resolved(false, false)], [65, 30, 30]);
@@ -352,7 +352,7 @@ mod tests {
     fn rate_limit_bounds_the_batch_and_the_default_prefetch() {
         let rate_limit = Some(RateLimit { messages: 10, per: Duration::from_mins(1) });
         let mut settings = Settings { rate_limit, max_batch: 50, ..Settings::default() };
-        settings.resolve(false, None);
+        settings.resolve(false);
         assert_eq!((settings.max_batch, settings.sizes(8, None)), (1, Ok(Sizes { lanes: 4, prefetch: 10 })));
     }
 

@@ -44,9 +44,9 @@ impl RunContext {
     pub(crate) fn subscription(&self) -> Result<Subscription, ConfigError> {
         // Short enough for in-process retries, so there are no retry tiers to clean up.
         let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
-        let mut subscription = Subscription::new(CONSUMER, self.queue())?.with_retry(retry);
-        if !keeps_failures(&self.product) {
-            subscription = subscription.failures_in_database();
+        let mut subscription = Subscription::new(CONSUMER, self.queue())?.with_retry(retry).unordered();
+        if keeps_failures(&self.product) {
+            subscription = subscription.failures_at_broker();
         }
         Ok(if self.routes { subscription.with_binding(self.queue(), EVENT_TYPE) } else { subscription })
     }

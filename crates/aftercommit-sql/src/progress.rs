@@ -110,7 +110,7 @@ fn select_sources(clock: &Clock, consumer: &str) -> String {
     let times =
         ["max(delivered_through)", EARLIEST, "max(expires_at)", clock.now].map(clock.micros_of).join(", ");
     format!(
-        "SELECT source, broker, max(retention_ms), {times} FROM {{sources}} WHERE consumer_name = {consumer} \
+        "SELECT source, broker, max(retention_ms), {times}, count(*) FROM {{sources}} WHERE consumer_name = {consumer} \
          GROUP BY source, broker ORDER BY 1, 2"
     )
 }
@@ -123,5 +123,6 @@ fn decode(row: &Row) -> SourceProgress {
     source.delivered_through = row.time(3);
     source.consumed_through = row.time(4);
     source.is_active = row.time(5) > row.time(6);
+    source.reports = row.count(7);
     source
 }

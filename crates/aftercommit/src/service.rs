@@ -1,5 +1,6 @@
-//! [`Service`] runs a process's consumers, relay and endpoints with the settings recommended for production.
+//! [`Service`] runs a process's consumers, relay and endpoints with the defaults that every consumer has.
 
+mod choices;
 mod defaults;
 mod error;
 mod handle;
@@ -29,8 +30,8 @@ use crate::endpoints::{Endpoints, InstallError};
 
 /// The consumers, relay and endpoints of a process, on one database and one broker.
 ///
-/// It migrates the database, declares the subscriptions, keeps failures in the database, enables the circuit breaker, and prunes the
-/// inbox where that is safe. It waits for an unavailable broker, and shuts down gracefully on SIGTERM or SIGINT.
+/// It migrates the database and declares the subscriptions. Its consumers keep each key's order, keep failures in the database, have a
+/// circuit breaker, and prune the inbox where that is safe. It waits for an unavailable broker, and shuts down gracefully on SIGTERM or SIGINT.
 ///
 /// ```no_run
 /// # use aftercommit::inbox::InboxStore;
@@ -38,7 +39,7 @@ use crate::endpoints::{Endpoints, InstallError};
 ///
 /// # async fn example<S>(store: S, router: Router<S>) -> Result<(), Box<dyn std::error::Error>>
 /// # where S: InboxStore + Clone + aftercommit::outbox::driver::HasOutbox {
-/// let orders = Subscription::topic("shipping", "orders")?.ordered();
+/// let orders = Subscription::topic("shipping", "orders")?;
 /// Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
 /// # Ok(()) }
 /// ```
@@ -70,10 +71,12 @@ pub(crate) struct Parts<S: InboxStore> {
     declares: bool,
     /// Who creates the queues if the service declares them.
     declared_queues: Queues,
-    prunes: bool,
+    /// `None` if it is left to the default.
+    prunes: Option<bool>,
     /// For how long an event can be published again.
     republishing: Duration,
-    stores_failures: bool,
+    /// `None` leaves it to the subscriptions.
+    stores_failures: Option<bool>,
     topic_prefix: String,
 }
 
@@ -132,9 +135,9 @@ impl<S: InboxStore + Clone> Service<S> {
                 migrates: true,
                 declares: true,
                 declared_queues: Queues::DeclaredNext,
-                prunes: true,
+                prunes: None,
                 republishing: REPUBLISHING_TIME,
-                stores_failures: true,
+                stores_failures: None,
                 topic_prefix: String::new(),
             },
             shutdown: Box::pin(shutdown_signal()),
@@ -149,11 +152,10 @@ impl<S: InboxStore + Clone> Service<S> {
         self.consumer_with(subscription, |store| Consumer::new(store, handler))
     }
 
-    /// Adds the consumer that `build` creates on this service's store, in any mode and with any settings. Its own circuit breaker or
-    /// retention replaces the service's.
+    /// Adds the consumer that `build` creates on this service's store, in any mode and with any settings. Its own retention or
+    /// [pruning](Consumer::prune) replaces the service's.
     pub fn consumer_with(mut self, subscription: Subscription, build: impl FnOnce(S) -> Consumer<S>) -> Self {
         let consumer = build(self.parts.store.clone()).warn_of_mixed_types();
-        let consumer = if consumer.has_circuit_breaker() { consumer } else { consumer.circuit_breaker() };
         let definition = Definition::Built(Box::new(consumer));
         self.parts.consumers.push(Member { subscriptions: vec![subscription], definition });
         self
@@ -228,14 +230,14 @@ impl<S: InboxStore + Clone> Service<S> {
     /// A record is kept for the source's [replay window](Broker::replay_window) plus 7 days, or plus the relay's
     /// [`keep_published`](Relay::keep_published) if that is longer. If either is unlimited or unknown, nothing is pruned.
     pub const fn prune(mut self, is_enabled: bool) -> Self {
-        self.parts.prunes = is_enabled;
+        self.parts.prunes = Some(is_enabled);
         self
     }
 
-    /// Whether all consumers keep their [failures in the database](Subscription::failures_in_database). With `false`, each subscription
-    /// decides. Default: `true`.
+    /// Whether all consumers keep their [failures in the database](Subscription::failures_in_database). With `false`, those whose
+    /// subscription states nothing keep them [at the broker](Subscription::failures_at_broker). Default: each subscription decides.
     pub const fn failures_in_database(mut self, is_enabled: bool) -> Self {
-        self.parts.stores_failures = is_enabled;
+        self.parts.stores_failures = Some(is_enabled);
         self
     }
 

@@ -79,7 +79,9 @@ struct Report {
 
 impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
     /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used.
-    pub async fn start(service: Service<S>) -> Result<Self, TestError> {
+    pub async fn start(mut service: Service<S>) -> Result<Self, TestError> {
+        // Failures at the broker imply an order, which the test keeps.
+        service.parts.apply_failure_storage();
         let mut service =
             service.failures_in_database(true).topic_prefix("").shutdown_on(std::future::pending());
         #[cfg(feature = "endpoints")]

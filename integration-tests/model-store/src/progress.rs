@@ -25,6 +25,7 @@ fn combine(db: &Engine, key: &SourceKey) -> SourceProgress {
     source.delivered_through = rows.iter().filter_map(|row| row.delivered_through).max();
     source.consumed_through = rows.iter().map(|row| row.consumed_through).min().flatten();
     source.is_active = rows.iter().any(|row| row.expires_at > db.now());
+    source.reports = rows.len() as u64;
     source
 }
 

@@ -44,7 +44,7 @@ pub(crate) struct DoctorArgs {
     /// A binding that the queue must have, as exchange and routing key (repeatable)
     #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer", value_parser = parse_binding)]
     binding: Vec<Binding>,
-    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue
+    /// Where it keeps retries and dead letters: `database` (default), or `broker`, which needs a dead-letter queue
     #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage)]
     failures: Option<FailureStorage>,
     /// Its retry delays, separated by commas (default: 30s,5m,30m)
@@ -87,9 +87,13 @@ impl DoctorArgs {
         if !self.binding.is_empty() {
             subscription.bindings.clone_from(&self.binding);
         }
-        subscription.failures = self.failures.unwrap_or(subscription.failures);
+        match self.failures {
+            Some(FailureStorage::Broker) => subscription = subscription.unordered().failures_at_broker(),
+            Some(storage) => subscription = subscription.with_failures(storage),
+            None => {}
+        }
         if self.no_retries || !self.retry.is_empty() {
-            subscription.retry = RetryPolicy::new(&*self.retry)?;
+            subscription = subscription.with_retry(RetryPolicy::new(&*self.retry)?);
         }
         Ok(subscription)
     }

@@ -14,8 +14,7 @@ pub(crate) struct ServiceArgs {
     /// The format of stderr; `json` prints one object per line
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t, help_heading = HEADING)]
     pub(crate) log_format: LogFormat,
-    /// At startup, wait this long, such as 2m, for a broker or database that is not up yet; without TIME, indefinitely.
-    /// That is the default of a `consume` that posts
+    /// At startup, wait at most this long, such as 2m or 0s, for a broker or database that is not up yet (default: indefinitely)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     #[arg(num_args = 0..=1, default_missing_value = "36500d")]
     pub(crate) wait: Option<Duration>,

@@ -88,7 +88,9 @@ mod tests {
     fn file_that_posts_has_the_defaults_of_a_service() {
         let config = parse("headers.x-token = 'hunter2'", &format!("{POST}\n[on.'*']\nsql = []")).unwrap();
         assert!(
-            config.circuit_breaker && config.derives_retention() && !config.first().has_failures_at_broker()
+            config.circuit_breaker.is_none()
+                && config.stated_pruning().is_none()
+                && !config.first().has_failures_at_broker()
         );
         assert!(config.posting.as_ref().unwrap().verifies && config.first().retry.blocks_keys());
         assert!(!format!("{config:?}").contains("hunter2"));

@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use aftercommit::core::{ConsumerName, FailureStorage};
-use aftercommit::{IdSource, RetryPolicy, Subscription};
+use aftercommit::{IdSource, KeyOrder, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::source::Part;
 use aftercommit_mapping::{Decoder, Id};
 use aftercommit_statements::{Location, Mapping, Route};
 
 use super::mirror::{MIRROR_KEYS, refuse_unused};
+use super::order::with_order;
 use super::post_keys::{ENDPOINT_KEYS, posting};
 use super::posting::DEFAULT_LANES;
 use super::relay::relay;
+use super::root::Root;
 use super::routes::routes;
 use super::sources::sources;
-use super::table::{Entry, File, flag};
-use super::values::{id_of, name_with, rate, retention_age, retry_policy, schema, source_except, syntax};
+use super::table::{Entry, File};
+use super::values::{id_of, name_with, rate, retention_age, schema, source_except, syntax};
 use super::{Config, default_prefetch, parse_storage};
 
 const MAX_LANES: i32 = 64;
@@ -32,7 +34,7 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 36] = [
+pub(super) const FILE_KEYS: [&str; 39] = [
     "consumer",
     "broker",
     "previous_broker",
@@ -52,6 +54,7 @@ pub(super) const FILE_KEYS: [&str; 36] = [
     "blocking_keys",
     "blocking_dead_letters",
     "retention",
+    "prune",
     "circuit_breaker",
     "rate_limit",
     "lanes",
@@ -62,6 +65,8 @@ pub(super) const FILE_KEYS: [&str; 36] = [
     "confirm_new_consumer",
     "start_at_new_messages",
     "ordered",
+    "unordered",
+    "allow_unsafe_settings",
     "relay",
     "verify",
     "lease",
@@ -96,22 +101,26 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         has_mirrors: !mirrors.is_empty(),
         posts: posting.is_some(),
         verifies: posting.as_ref().is_some_and(|posting| posting.verifies),
-        is_ordered: root.flag("ordered", false)?,
     };
     refuse_contradictions(&root, &source, mode)?;
-    let common = common_subscription(&root, &source, first.clone(), mode)?;
+    let common = common_subscription(&root, first.clone(), mode)?;
     let limits = Limits::read(&root, mode)?;
     let mapping = mapping(&root, routes, mode)?;
     let subscriptions = sources.into_iter().map(|own| {
         let is_mirrored = mirrors.contains_key(&own.source);
-        let mut subscription = if is_mirrored { common.clone().ordered() } else { common.clone() };
+        let mut subscription = common.clone();
+        if is_mirrored {
+            // Compaction keeps each row's latest change, which is all that a copy needs.
+            subscription = subscription.ordered().allow_unsafe_setting("compaction");
+        }
         subscription.source = own.source;
         subscription.bindings = own.bindings;
         subscription.prefetch = limits.prefetch(mode, is_mirrored);
         subscription
     });
     // Without a key, more lanes could only be meant for the messages that have none.
-    let orders_keyless = limits.lanes.is_none() || mode.is_ordered || !mapping.key.is_empty();
+    let orders_keyless =
+        limits.lanes.is_none() || common.order() == KeyOrder::WithKeyless || !mapping.key.is_empty();
     let relay = root.read("relay", relay)?;
     Ok(Config {
         file: name.to_owned(),
@@ -128,7 +137,8 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         relay,
         ordered_keyless: root.flag("ordered_keyless", orders_keyless)?,
         retention: root.read("retention", |entry| retention_age(entry, &common))?,
-        circuit_breaker: root.flag("circuit_breaker", mode.posts)?,
+        prune: root.read("prune", Entry::boolean)?,
+        circuit_breaker: root.read("circuit_breaker", Entry::boolean)?,
         rate_limit: limits.rate_limit,
         lanes: limits.lanes,
         max_batch: limits.max_batch,
@@ -136,49 +146,6 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         declare: root.flag("declare", true)?,
         migrate: common.migrates_broker,
     })
-}
-
-/// The top-level table, whose keys are all known.
-struct Root<'a> {
-    table: Entry<'a>,
-    entries: Vec<Entry<'a>>,
-}
-
-impl<'a> Root<'a> {
-    fn new(table: Entry<'a>) -> Result<Self, CommandError> {
-        table.keys_with(FILE_KEYS, MIRROR_KEYS)?;
-        Ok(Self { entries: table.entries()?, table })
-    }
-
-    fn get(&self, key: &str) -> Option<Entry<'a>> {
-        self.entries.iter().find(|entry| entry.name == key).cloned()
-    }
-
-    fn required(&self, key: &str, example: &str) -> Result<Entry<'a>, CommandError> {
-        self.get(key).ok_or_else(|| self.table.missing(key, example))
-    }
-
-    fn read<T>(
-        &self,
-        key: &str,
-        parse: impl FnOnce(&Entry<'a>) -> Result<T, CommandError>,
-    ) -> Result<Option<T>, CommandError> {
-        self.get(key).as_ref().map(parse).transpose()
-    }
-
-    fn flag(&self, key: &str, default: bool) -> Result<bool, CommandError> {
-        flag(self.get(key), default)
-    }
-
-    /// Fails at the first of these keys that the file sets to `value`.
-    fn refuse(&self, keys: &[&str], value: bool, reason: &str) -> Result<(), CommandError> {
-        for entry in keys.iter().filter_map(|key| self.get(key)) {
-            if entry.boolean()? == value {
-                return Err(entry.at.error(reason));
-            }
-        }
-        Ok(())
-    }
 }
 
 /// What the file does with its messages, which decides its defaults.
@@ -189,7 +156,6 @@ struct Mode {
     has_mirrors: bool,
     posts: bool,
     verifies: bool,
-    is_ordered: bool,
 }
 
 fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Result<(), CommandError> {
@@ -201,9 +167,8 @@ fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Res
         let reason = "a mirror's later events always wait for a failed one; remove it";
         root.refuse(&["blocking_keys", "blocking_dead_letters"], false, reason)?;
     }
-    if mode.is_ordered {
-        let implied = ["blocking_keys", "blocking_dead_letters", "ordered_keyless"];
-        root.refuse(&implied, false, "it contradicts ordered = true; remove one of the two")?;
+    if root.get("retention").is_some() {
+        root.refuse(&["prune"], false, "it contradicts `retention`; remove one of the two")?;
     }
     if mode.posts && mode.has_mirrors {
         let reason = "a file with `post` cannot have a mirror; give that its own file and consumer";
@@ -221,7 +186,6 @@ fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Res
 /// Adds the settings that all sources share to one source's subscription.
 fn common_subscription(
     root: &Root<'_>,
-    source: &Entry<'_>,
     mut subscription: Subscription,
     mode: Mode,
 ) -> Result<Subscription, CommandError> {
@@ -231,38 +195,25 @@ fn common_subscription(
     subscription.is_confirmed_new = root.flag("confirm_new_consumer", false)?;
     subscription.starts_at_new_messages = root.flag("start_at_new_messages", false)?;
     subscription.migrates_broker = root.flag("migrate", true)?;
-    subscription.failures = failure_storage(root, source, mode)?;
-    subscription.retry = retry(root, subscription.failures)?;
-    Ok(if mode.is_ordered { subscription.ordered() } else { subscription })
+    for name in root.get("allow_unsafe_settings").map(|entry| entry.items()).unwrap_or_default() {
+        subscription = subscription.allow_unsafe_setting(name.text()?);
+    }
+    if let Some(storage) = failure_storage(root, mode)? {
+        subscription = subscription.with_failures(storage);
+    }
+    with_order(root, subscription)
 }
 
-fn failure_storage(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Result<FailureStorage, CommandError> {
-    let defaults_to_database = !mode.has_routes || mode.posts || mode.is_ordered;
-    let default = if defaults_to_database { FailureStorage::Database } else { FailureStorage::Broker };
-    let storage = root.read("failures", |entry| entry.parse(parse_storage))?.unwrap_or(default);
+fn failure_storage(root: &Root<'_>, mode: Mode) -> Result<Option<FailureStorage>, CommandError> {
+    let Some(entry) = root.get("failures") else { return Ok(None) };
+    let storage = entry.parse(parse_storage)?;
     let conflict = match mode {
-        _ if storage == FailureStorage::Database => return Ok(storage),
-        Mode { is_ordered: true, .. } => "`ordered` needs failures in the database; remove it",
+        _ if storage == FailureStorage::Database => return Ok(Some(storage)),
         Mode { verifies: true, .. } => "verified delivery needs failures in the database; remove it",
-        Mode { has_mirrors: true, .. } => "a file with a mirror needs failures = \"database\"; set that",
-        _ => return Ok(storage),
+        Mode { has_mirrors: true, .. } => "a file with a mirror needs failures in the database; remove it",
+        _ => return Ok(Some(storage)),
     };
-    Err(root.get("failures").as_ref().unwrap_or(source).at.error(conflict))
-}
-
-fn retry(root: &Root<'_>, failures: FailureStorage) -> Result<RetryPolicy, CommandError> {
-    let policy = root.read("retry", retry_policy)?.unwrap_or_default();
-    if failures == FailureStorage::Broker {
-        let reason = "only a dead letter in the database can block its key; set failures = \"database\"";
-        root.refuse(&["blocking_dead_letters"], true, reason)?;
-    }
-    if !root.flag("blocking_keys", true)? {
-        let reason = "it contradicts blocking_keys = false; remove one of the two";
-        root.refuse(&["blocking_dead_letters"], true, reason)?;
-        return Ok(policy);
-    }
-    let dead_letters_block = root.flag("blocking_dead_letters", false)?;
-    Ok(if dead_letters_block { policy.blocking_dead_letters() } else { policy.blocking_keys() })
+    Err(entry.at.error(conflict))
 }
 
 struct Limits {

@@ -37,17 +37,27 @@ fn every_key_is_read() {
 }
 
 #[test]
-fn failures_stay_at_the_broker_unless_the_file_specifies_the_database() {
+fn keys_are_ordered_with_failures_in_the_database_unless_the_file_opts_out() {
+    use aftercommit::KeyOrder::{ByKey, Unordered, WithKeyless};
+
     for (lines, expected) in [
-        ("", (true, true, false)),
-        ("blocking_keys = false", (true, false, false)),
-        ("failures = 'broker'\nblocking_keys = true\nblocking_dead_letters = false", (true, true, false)),
-        ("failures = 'Database '", (false, true, false)),
-        ("failures = 'database'\nblocking_dead_letters = true", (false, true, true)),
+        ("", (ByKey, false, true, true)),
+        ("failures = 'Database '\nordered = 'by_key'", (ByKey, false, true, true)),
+        ("blocking_dead_letters = false", (ByKey, false, true, false)),
+        ("ordered = true", (WithKeyless, false, true, true)),
+        ("unordered = true", (Unordered, false, true, false)),
+        ("ordered = false\nblocking_dead_letters = true", (Unordered, false, true, true)),
+        ("blocking_keys = false", (Unordered, false, false, false)),
+        ("failures = 'broker'", (Unordered, true, true, false)),
     ] {
         let read = parsed(format!("{lines}\n{FILE}").as_bytes()).subscriptions.remove(0);
         assert_eq!(
-            (read.has_failures_at_broker(), read.retry.blocks_keys(), read.retry.dead_letters_block()),
+            (
+                read.order(),
+                read.has_failures_at_broker(),
+                read.retry.blocks_keys(),
+                read.retry.dead_letters_block()
+            ),
             expected,
             "{lines}"
         );

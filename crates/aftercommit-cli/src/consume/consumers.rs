@@ -4,12 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::core::driver::Choice;
 use aftercommit::core::driver::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit::core::{BoxFuture, Order};
 use aftercommit::driver::{ConsumerFactory, Program};
 use aftercommit::inbox::driver::LeaseStore;
 use aftercommit::inbox::{Counts, InboxStore};
-use aftercommit::{Broker, Consumer, Health, Message, Running, Service, ServiceError, Subscription};
+use aftercommit::{
+    Broker, Consumer, Health, KeyOrder, Message, Running, Service, ServiceError, Subscription,
+};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mirror::{Background, Mirror, MirrorDatabase};
 use aftercommit_statements::{Effects, StatementStore};
@@ -114,15 +117,20 @@ impl FileConsumers {
         to_service_error(self.file.name_in(error))
     }
 
+    fn with_breaker<S: InboxStore>(&self, consumer: Consumer<S>) -> Consumer<S> {
+        if self.file.config.circuit_breaker == Some(false) {
+            consumer.without_circuit_breaker()
+        } else {
+            consumer
+        }
+    }
+
     /// Applies the file's general settings to the consumer of these subscriptions.
     fn configure<S: InboxStore>(&self, consumer: Consumer<S>, subscriptions: &[Subscription]) -> Consumer<S> {
         let config = &self.file.config;
         let memory = DEFAULT_MEMORY_BUDGET / config.subscriptions.len() * subscriptions.len();
         let mut consumer =
             consumer.lag_every(Some(LAG_INTERVAL)).memory_budget(memory.max(MIN_MEMORY_BUDGET));
-        if config.circuit_breaker {
-            consumer = consumer.circuit_breaker();
-        }
         if let Some((messages, per)) = config.rate_limit {
             consumer = consumer.rate_limit(messages, per);
         }
@@ -150,22 +158,38 @@ impl<S: Store> ConsumerFactory<S> for RoutesFactory {
             let ConsumerFile { config, mapping, posts, .. } = &self.0.file;
             let name = &config.first().consumer;
             let effects = Arc::clone(&self.0.effects);
-            let consumer = match posts {
-                Some(posts) => {
-                    posts.consumer(store.clone(), name, mapping, effects, self.0.program.handle().clone())
+            let consumer = if let Some(posts) = posts {
+                let handle = self.0.program.handle().clone();
+                self.0.with_breaker(posts.consumer(store.clone(), name, mapping, effects, handle))
+            } else {
+                let built = store.statement_consumer(name, mapping, config.max_batch, effects).await;
+                let consumer = built.map_err(|error| self.0.failed(error))?;
+                match config.circuit_breaker {
+                    // It still selects the failures that may affect every message.
+                    Some(false) => consumer,
+                    None if subscriptions[0].order() != KeyOrder::WithKeyless => {
+                        consumer.circuit_breaker_for_keys()
+                    }
+                    _ => consumer.circuit_breaker(),
                 }
-                None => store
-                    .statement_consumer(name, mapping, config.max_batch, effects)
-                    .await
-                    .map_err(|error| self.0.failed(error))?,
             };
             let consumer = if config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
             Ok(self.0.configure(consumer, subscriptions))
         })
     }
 
-    fn derives_retention(&self) -> bool {
-        self.0.file.config.derives_retention()
+    fn stated_pruning(&self) -> Option<bool> {
+        self.0.file.config.stated_pruning()
+    }
+
+    fn unstated_choices<'a>(&'a self, store: &'a S) -> BoxFuture<'a, Result<Vec<Choice>, ServiceError>> {
+        Box::pin(async move {
+            let ConsumerFile { mapping, posts, .. } = &self.0.file;
+            if posts.is_some() {
+                return Ok(Vec::new());
+            }
+            store.unstated_choices(mapping).await.map_err(|error| self.0.failed(error))
+        })
     }
 
     fn started(&self, running: &Running) {
@@ -207,12 +231,16 @@ impl<S: Store> ConsumerFactory<S> for MirrorFactory {
             let effects = Arc::clone(effects);
             let count = move |_: &Message| effects.applied();
             let consumer = consumer.max_batch(file.config.max_mirror_batch).on_committed(count);
-            Ok(self.consumers.configure(consumer, subscriptions))
+            Ok(self.consumers.configure(self.consumers.with_breaker(consumer), subscriptions))
         })
     }
 
-    fn derives_retention(&self) -> bool {
-        self.consumers.file.config.derives_retention()
+    fn stated_pruning(&self) -> Option<bool> {
+        self.consumers.file.config.stated_pruning()
+    }
+
+    fn unstated_choices<'a>(&'a self, _: &'a S) -> BoxFuture<'a, Result<Vec<Choice>, ServiceError>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 
     fn started(&self, running: &Running) {

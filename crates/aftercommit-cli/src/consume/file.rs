@@ -27,9 +27,9 @@ pub(super) struct ConsumerFile {
 impl ConsumerFile {
     /// It needs no server.
     pub(super) fn load(path: &Path, args: &ConsumeArgs) -> Result<Self, CommandError> {
-        let mut config = Config::load(path, args.database.as_deref())?;
+        let config = Config::load(path, args.database.as_deref())?;
         if let Some(url) = &args.broker {
-            config.adapt_to_broker(url)?;
+            config.check_failure_storage(url)?;
         }
         let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
         let posts = config.posting.as_ref().map(Posts::new).transpose()?;

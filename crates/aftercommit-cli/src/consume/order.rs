@@ -14,11 +14,14 @@ pub(super) fn describe(config: &Config, delivery: Option<Order>) -> String {
     let mut parts = vec![match (key.as_str(), config.ordered_keyless) {
         ("", true) => "by key, and messages without a key one at a time per queue or partition".to_owned(),
         ("", false) => "by key, and none for messages without a key".to_owned(),
-        (key, _) => format!("by {key}"),
+        (key, _) => format!("by {key}, within each queue or partition"),
     }];
     let retry = &routed.retry;
     parts.push(
         match (retry.blocks_keys(), retry.dead_letters_block()) {
+            _ if key.is_empty() && config.ordered_keyless && routed.passes_keyless_dead_letters() => {
+                "later messages wait for a retry, and those with a key also behind a dead letter"
+            }
             (_, true) => "later messages wait for a retry, and behind a dead letter",
             (true, _) => "later messages wait for a retry",
             (false, _) => "later messages overtake a retry",
@@ -32,7 +35,7 @@ pub(super) fn describe(config: &Config, delivery: Option<Order>) -> String {
                 Some("but the broker does not guarantee an order for this source without its ordered mode")
             }
             Some(Order::PerSource) if !routed.requires_order => {
-                Some("with several instances, only if one is the single active consumer")
+                Some("none between instances, because the file opts out of it")
             }
             _ => None,
         }

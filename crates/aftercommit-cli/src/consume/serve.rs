@@ -56,7 +56,7 @@ pub(super) async fn run<S: Store + HasOutbox>(
             }
             let stop = CancellationToken::new();
             let until_stopping = async {
-                relay::report_pauses(program, settings.as_slice()).await;
+                relay::report_pauses(program).await;
                 stop.cancel();
             };
             tokio::join!(join_all(all.iter().map(|consumers| consumers.run(&stop))), until_stopping);

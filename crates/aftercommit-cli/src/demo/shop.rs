@@ -80,11 +80,12 @@ async fn start(
             .with_binding("orders", "order.created")
             .with_retry(retry);
         let subscription =
-            if has_stored_failures { subscription.failures_in_database() } else { subscription };
+            if has_stored_failures { subscription.unordered() } else { subscription.failures_at_broker() };
         broker.declare(&subscription).await?;
         let fixed = Arc::clone(&fixed);
         let handler = handler_fn(move |db, message| Box::pin(handle(name, db, message, Arc::clone(&fixed))));
         let consumer = Consumer::new(store.clone(), handler)
+            .without_circuit_breaker()
             .retention(Retention::days(7))
             .lag_every(Some(Duration::from_secs(2)));
         Ok::<_, BoxError>(consumer.start(Arc::clone(&broker), subscription).await?)

@@ -95,7 +95,7 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Treats the messages without a key of each queue or partition as one key, so that they run one at a time and in order.
-    /// With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), they also wait for each other's retries.
+    /// With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), as by default, they also wait for each other's retries, but not behind a dead letter.
     /// Default: they run concurrently.
     #[must_use]
     pub const fn ordered_keyless(mut self) -> Self {

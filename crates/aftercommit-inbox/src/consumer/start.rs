@@ -5,12 +5,17 @@ use std::pin::pin;
 use std::sync::{Arc, Once};
 
 use aftercommit_core::driver::broker::check_failure_storage;
-use aftercommit_core::{BoxFuture, Broker, ConfigError, Subscription};
+use aftercommit_core::driver::{Choice, chain, inert};
+use aftercommit_core::{BoxFuture, Broker, ConfigError, KeyOrder, Subscription};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
+use crate::backoff::outage_backoff;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::handle::Running;
 use crate::consumer::worker::{Shared, Worker};
 use crate::consumer::{AnyConsumer, Consumer};
+use crate::deployment::choices::{Candidate, Reviewer, Syntax, keep_recorded_order};
 use crate::deployment::has_inbox;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
 use crate::error::ConsumerError;
@@ -23,12 +28,12 @@ use crate::maintenance::topology::TopologyCheck;
 use crate::maintenance::{Maintenance, Ticks};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
-use crate::retention::Intake;
+use crate::retention::{Intake, Pruning, REPUBLISHING_TIME, Retention};
 use crate::settings::Sizes;
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Consumer<S> {
-    /// Checks the database and the broker, and starts consuming.
+    /// Checks the database and the broker, and starts consuming. It [waits](Self::wait_for_servers) while one is unavailable.
     ///
     /// # Errors
     /// [`ConsumerError`], naming the setting, table, queue or privilege that is missing or wrong. Nothing was consumed.
@@ -58,9 +63,13 @@ impl<S: InboxStore> Consumer<S> {
         broker: Arc<dyn Broker>,
         subscriptions: impl IntoIterator<Item = Subscription>,
     ) -> Result<Running, ConsumerError> {
+        start_boxed(self.erased(), broker, subscriptions.into_iter().collect(), CancellationToken::new())
+            .await
+    }
+
+    fn erased(self) -> AnyConsumer {
         let Self { store, mode, retention, settings, on_dead_letter } = self;
-        let consumer = AnyConsumer { store, mode, retention, settings, on_dead_letter };
-        start_boxed(consumer, broker, Vec::from_iter(subscriptions)).await
+        AnyConsumer { store, mode, retention, settings, on_dead_letter }
     }
 
     /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
@@ -104,11 +113,20 @@ impl<S: InboxStore> Consumer<S> {
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), ConsumerError> {
         let mut until = pin!(until);
-        let mut start = pin!(self.start_all(broker, subscriptions));
+        let stop = CancellationToken::new();
+        let mut start = start_boxed(self.erased(), broker, subscriptions.into_iter().collect(), stop.clone());
         // Polled during the startup too, because a signal is lost until its future has been polled.
         tokio::select! {
             biased;
-            () = &mut until => start.await?.until(async {}).await,
+            () = &mut until => {
+                stop.cancel();
+                match start.await {
+                    Ok(running) => running.until(async {}).await,
+                    // A shutdown during an outage is no error.
+                    Err(error) if error.is_retryable() => Ok(()),
+                    Err(error) => Err(error),
+                }
+            }
             running = &mut start => running?.until(until).await,
         }
     }
@@ -119,8 +137,20 @@ fn start_boxed(
     consumer: AnyConsumer,
     broker: Arc<dyn Broker>,
     subscriptions: Vec<Subscription>,
+    stop: CancellationToken,
 ) -> BoxFuture<'static, Result<Running, ConsumerError>> {
-    Box::pin(start(consumer, broker, subscriptions))
+    Box::pin(async move {
+        let mut failures = 0;
+        loop {
+            let error = match start(consumer.clone(), Arc::clone(&broker), subscriptions.clone()).await {
+                Err(error) if error.is_retryable() && consumer.settings.waits_for_servers => error,
+                result => return result,
+            };
+            tracing::warn!("waiting for a server: {}", inert(chain(&error)));
+            stop.run_until_cancelled(sleep(outage_backoff(failures))).await.ok_or(error)?;
+            failures = failures.saturating_add(1);
+        }
+    })
 }
 
 async fn start(
@@ -132,17 +162,20 @@ async fn start(
     subscriptions.iter().try_for_each(|subscription| check_failure_storage(&*broker, subscription))?;
     if consumer.mode.is_verified() && subscriptions.iter().any(Subscription::has_failures_at_broker) {
         return Err(cannot_verify(
-            "a dead letter at the broker can be lost with its delivery; call Subscription::failures_in_database",
+            "a dead letter at the broker can be lost with its delivery; remove Subscription::failures_at_broker",
         ));
     }
     if consumer.mode.is_verified() && !consumer.settings.operator_control {
         return Err(cannot_verify("it must be able to pause itself; enable Consumer::operator_control"));
     }
-    consumer.settings.resolve(consumer.mode.is_leased(), consumer.retention.as_ref());
+    consumer.settings.resolve(consumer.mode.is_leased());
     let sizes = share_limits(&consumer, &mut subscriptions)?;
     consumer.store.check().await?;
+    apply_defaults(&mut consumer, &*broker, &mut subscriptions).await?;
     if let Some(retention) = &consumer.retention {
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
+        // A duplicate may be applied while its original waits.
+        consumer.settings.max_retry_after = consumer.settings.max_retry_after.min(retention.age / 2);
     }
     let routes = consumer.mode.routes();
     if routes.is_none() && consumer.settings.checks_types == Some(true) {
@@ -179,6 +212,39 @@ async fn start(
     }
     let running = prepared.into_iter().map(|(worker, maintenance, opened)| worker.spawn(maintenance, opened));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
+}
+
+/// Completes the settings that depend on the record of the deployment or on the broker.
+async fn apply_defaults(
+    consumer: &mut AnyConsumer,
+    broker: &dyn Broker,
+    subscriptions: &mut [Subscription],
+) -> Result<(), ConsumerError> {
+    let pruning = consumer.settings.pruning;
+    let derives_retention =
+        consumer.retention.is_none() && matches!(pruning, Pruning::Unstated | Pruning::Enabled);
+    let default_republishing =
+        (derives_retention && pruning == Pruning::Unstated).then_some(REPUBLISHING_TIME);
+    let records = consumer.store.consumer_control().deployments().await?;
+    let mut choices = Vec::new();
+    for subscription in &mut *subscriptions {
+        keep_recorded_order(&records, broker, subscription);
+        let candidate = Candidate { subscription, syntax: Syntax::Rust, default_republishing };
+        let review = Reviewer { store: &*consumer.store, broker, candidate }.review().await?;
+        Choice::add_new(&mut choices, review.choices);
+    }
+    if !choices.is_empty() {
+        return Err(ConsumerError::Unstated(choices));
+    }
+    if derives_retention {
+        consumer.retention =
+            match Retention::for_sources(broker, &subscriptions.iter().collect::<Vec<_>>()).await {
+                Err(error) if error.is_retryable() => return Err(error.into()),
+                // The check of the topology reports a missing source with its fix.
+                retention => retention.unwrap_or_default(),
+            };
+    }
+    Ok(())
 }
 
 fn cannot_verify(reason: &str) -> ConsumerError {
@@ -226,10 +292,18 @@ async fn prepare(
 ) -> Result<(Worker, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
     let mut settings = consumer.settings.clone();
-    if subscription.requires_order && !settings.ordered_keyless {
+    let orders_keyless = subscription.order() == KeyOrder::WithKeyless;
+    if orders_keyless && !settings.ordered_keyless {
         settings.keyless_warning = Some(Arc::new(Once::new()));
     }
-    settings.ordered_keyless |= subscription.requires_order;
+    settings.ordered_keyless |= orders_keyless;
+    if subscription.requires_order && settings.hooks.key.is_some() {
+        tracing::info!(
+            "{} derives its keys from the messages, so each key is ordered only within a queue or partition of {}",
+            subscription.name(),
+            subscription.source
+        );
+    }
     let failures = Storage::open(consumer, &mut subscription, &settings).await?;
     subscription.is_new_consumer = !has_inbox(&*consumer.store, &subscription.consumer).await?;
     subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();

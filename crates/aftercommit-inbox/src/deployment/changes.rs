@@ -27,14 +27,10 @@ pub(super) fn warnings(
     }
     let has_lost_order = before.is_ordered && !now.is_ordered;
     if has_lost_order || (before.blocks_keys && !now.blocks_keys) {
-        let setting = if has_lost_order {
-            "Subscription::ordered or the config key `ordered`"
-        } else {
-            "blocking keys"
-        };
+        let fix = if has_lost_order { "remove `unordered`" } else { "restore blocking keys" };
         warnings.push(format!(
             "{name} kept each key's order on {source} at its last start, and no longer does, so a later message can overtake a \
-             failed one; if its handler relies on the order, restore {setting}"
+             failed one; if its handler relies on the order, {fix}"
         ));
     }
     if before.stores_failures && !now.stores_failures {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use aftercommit_core::driver::binding_key::covers;
 use aftercommit_core::driver::handover;
-use aftercommit_core::{Binding, BrokerIdentity, ConfigError, FailureStorage, RetryPolicy, Subscription};
+use aftercommit_core::{
+    Binding, BrokerIdentity, ConfigError, FailureStorage, KeyOrder, RetryPolicy, Subscription,
+};
 use serde::{Deserialize, Serialize};
 
 /// How much is known about a [`Deployment`].
@@ -63,6 +65,13 @@ pub struct Deployment {
     pub(super) bindings: Vec<(String, String)>,
     pub(super) stores_failures: bool,
     pub(super) is_ordered: bool,
+    /// Whether that order leaves out the messages without a key.
+    pub(super) is_ordered_by_key: bool,
+    /// Whether it derives a retention whenever its sources allow one.
+    pub(super) prunes: bool,
+    /// Whether its statements and its source were checked under the defaults that release 0.5 introduced.
+    pub(super) has_strict_defaults: bool,
+    pub(super) allowed_settings: BTreeSet<String>,
     pub(super) blocks_keys: bool,
     pub(super) retry_tiers: Vec<Duration>,
     pub(super) prefetch: Option<u16>,
@@ -102,6 +111,16 @@ impl Deployment {
         if self.stores_failures { FailureStorage::Database } else { FailureStorage::Broker }
     }
 
+    /// Returns the order that it keeps, once it has [started](Stage::Started).
+    #[must_use]
+    pub const fn order(&self) -> KeyOrder {
+        match (self.is_ordered, self.is_ordered_by_key) {
+            (false, _) => KeyOrder::Unordered,
+            (true, true) => KeyOrder::ByKey,
+            (true, false) => KeyOrder::WithKeyless,
+        }
+    }
+
     /// Whether a failed message blocks its key, once it has [started](Stage::Started).
     #[must_use]
     pub const fn blocks_keys(&self) -> bool {
@@ -139,10 +158,12 @@ impl Deployment {
     pub fn subscription(&self) -> Result<Subscription, ConfigError> {
         let retry = RetryPolicy::new(&*self.retry_tiers)?.with_max_local_delay(Duration::ZERO);
         let retry = if self.blocks_keys { retry.blocking_keys() } else { retry };
-        let mut subscription = Subscription::new(&self.consumer, &self.source)?.with_retry(retry);
+        let mut subscription = Subscription::new(&self.consumer, &self.source)?
+            .with_retry(retry)
+            .with_order(self.order())
+            .with_failures(self.failures());
         subscription.bindings = self.known_bindings();
-        subscription.failures = self.failures();
-        subscription.requires_order = self.is_ordered;
+        subscription.allowed_settings.clone_from(&self.allowed_settings);
         subscription.prefetch = self.prefetch;
         subscription.inbox_retention = self.retention.filter(|_| self.checks_broker_retention);
         Ok(subscription)

@@ -114,8 +114,8 @@ fn require_drainable(
         Some(previous) if previous.differs_from(&queue.broker_identity()) => {
             format!("the previous broker is given as {previous}; correct its URL")
         }
-        Some(_) if new.has_failures_at_broker() => "its failures are in the database; keep them there with \
-            Subscription::failures_in_database, or with failures = \"database\" in a config file"
+        Some(_) if new.has_failures_at_broker() => "its failures are in the database; keep them there by \
+            removing Subscription::failures_at_broker, or failures = \"broker\" from a config file"
             .to_owned(),
         Some(_) => return Ok(()),
     };

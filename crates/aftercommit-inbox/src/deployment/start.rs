@@ -5,7 +5,8 @@ use std::sync::Arc;
 use aftercommit_core::driver::chain;
 use aftercommit_core::history::{Log, Partition};
 use aftercommit_core::{
-    Broker, BrokerError, ConfigError, ConsumerName, History, IdPolicy, IdSource, MissingId, Subscription,
+    Broker, BrokerError, ConfigError, ConsumerName, History, IdPolicy, IdSource, KeyOrder, MissingId,
+    Subscription,
 };
 
 use super::announce::Announcement;
@@ -15,6 +16,7 @@ use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::dead_letters::stored::retry_conflicts;
 use crate::error::ConsumerError;
+use crate::retention::Pruning;
 use crate::settings::Settings;
 
 /// The records of one call of [`Consumer::start_all`](crate::Consumer::start_all).
@@ -155,6 +157,10 @@ fn started(
         broker_names: broker.identity().names,
         stores_failures: !subscription.has_failures_at_broker(),
         is_ordered: subscription.requires_order,
+        is_ordered_by_key: subscription.order() == KeyOrder::ByKey,
+        prunes: details.settings.pruning != Pruning::Disabled,
+        has_strict_defaults: true,
+        allowed_settings: subscription.allowed_settings.clone(),
         blocks_keys: subscription.retry.blocks_keys(),
         retry_tiers: subscription.retry.tiers(),
         prefetch: subscription.prefetch,

@@ -43,10 +43,11 @@ impl Storage {
     ) -> Result<Self, ConsumerError> {
         let stores_failures = !subscription.has_failures_at_broker();
         if !stores_failures && subscription.retry.dead_letters_block() {
-            let reason =
-                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database"
-                    .to_owned();
-            return Err(ConfigError::Invalid { what: "blocking_dead_letters", reason }.into());
+            let reason = "a dead letter at the broker cannot block its key; remove Subscription::failures_at_broker, or \
+                the order and blocking_dead_letters";
+            return Err(
+                ConfigError::Invalid { what: "the failure storage", reason: reason.to_owned() }.into()
+            );
         }
         let store = consumer.store.failure_store();
         // Dead letters count, because they can be replayed at any time.
@@ -56,7 +57,12 @@ impl Storage {
         *budget -= if expects_rows { max_bytes } else { 0 };
 
         let mut scope = Scope::of(subscription);
-        scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
+        let function = key_function(&scope, settings);
+        scope.key_rule = Some(if settings.ordered_keyless && subscription.passes_keyless_dead_letters() {
+            KeyRule::passing_keyless_dead_letters(function)
+        } else {
+            KeyRule::new(function, settings.ordered_keyless)
+        });
         let is_test = settings.hooks.test.is_some();
         let auto_replays =
             (!is_test).then(|| Arc::new(AutoReplays::new(consumer, &store, &scope, subscription)));

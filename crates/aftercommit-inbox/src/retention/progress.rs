@@ -107,6 +107,8 @@ pub struct SourceProgress {
     pub consumed_through: Option<OffsetDateTime>,
     /// Whether a report has not expired, so that an instance may be running.
     pub is_active: bool,
+    /// The number of reports, which is at least that of the instances that have last run together.
+    pub reports: u64,
 }
 
 impl SourceProgress {

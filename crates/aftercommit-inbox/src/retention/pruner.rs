@@ -80,6 +80,14 @@ impl Pruner {
             Ok(recorded) => recorded,
             Err(error) => return self.report(None, Some(error.clone())),
         };
+        // Another program may read a source for this inbox that can redeliver a message of any age.
+        let unlimited = recorded.sources.iter().find(|source| source.retention.is_none());
+        if let Some(SourceProgress { source, .. }) = unlimited.filter(|_| self.retention.is_derived()) {
+            let reason = format!(
+                "the instances of {source} keep their inbox records for ever; set a retention for all sources"
+            );
+            return self.report(None, Some(reason));
+        }
         if let Some(cutoff) = recorded.cutoff().filter(|_| recorded.may_prune) {
             self.start(cutoff);
         }

@@ -10,6 +10,7 @@ use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
+use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_core::driver::{DeliveryId, Next, inert};
 use aftercommit_core::{ConsumerName, Failure, FailureClass, MessageId, RetryPolicy, Signal, Subscription};
 use metrics::Gauge;
@@ -42,12 +43,21 @@ const MAX_REMEMBERED: usize = 1 << 16;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) selection: Selection,
+    /// Narrows the selection for messages that have no key and run one at a time. No other can succeed while one of them fails.
+    pub(crate) keyless: Selection,
     pub(crate) threshold: u32,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { selection: Selection::None, threshold: 5 }
+        Self { selection: Selection::All, keyless: Selection::All, threshold: 5 }
+    }
+}
+
+impl Settings {
+    pub(crate) fn selects(self, job: &Job, failed: &Failed) -> bool {
+        let is_keyless = job.key.as_deref().and_then(keyless_partition).is_some();
+        self.selection.selects(failed) && (!is_keyless || self.keyless.selects(failed))
     }
 }
 
@@ -60,7 +70,7 @@ pub(crate) enum Selection {
 }
 
 impl Selection {
-    pub(crate) fn selects(self, failed: &Failed) -> bool {
+    fn selects(self, failed: &Failed) -> bool {
         let is_ordinary = failed.early.is_none() && !failed.broke_transaction && !failed.is_final;
         is_ordinary
             && failed.class == FailureClass::Transient
@@ -249,7 +259,7 @@ impl Breaker {
         self.unshared.take()
     }
 
-    /// Records a [selected](Selection::selects) failure, and returns whether it spends an attempt.
+    /// Records a [selected](Settings::selects) failure, and returns whether it spends an attempt.
     pub(super) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
         let id = job.counter_key();
         if !self.is_open() && job.admission.is_some_and(|admission| admission.follows_success) {

@@ -93,7 +93,7 @@ macro_rules! impl_run_database {
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
                 let business = Business { log, trigger };
                 let consumer = Consumer::new(self.store.clone(), business).lanes(1).max_batch(1);
-                consumer.start(broker, subscription).await
+                super::common::for_experiment(consumer).start(broker, subscription).await
             }
 
             async fn start_holder(
@@ -103,7 +103,8 @@ macro_rules! impl_run_database {
                 call: Box<dyn super::ExternalCall>,
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
                 let consumer = Consumer::leased(self.store.clone(), call).lanes(1).deadline(None);
-                consumer.lease_duration(super::common::HOLDER_LEASE).start(broker, subscription).await
+                let consumer = consumer.lease_duration(super::common::HOLDER_LEASE);
+                super::common::for_experiment(consumer).start(broker, subscription).await
             }
 
             async fn start_relay(
@@ -237,3 +238,10 @@ macro_rules! impl_run_database {
 }
 
 pub(super) use impl_run_database;
+
+/// An experiment counts each attempt, keeps every record, and reports an unavailable server at once.
+pub(super) const fn for_experiment<S: aftercommit::inbox::InboxStore>(
+    consumer: aftercommit::Consumer<S>,
+) -> aftercommit::Consumer<S> {
+    consumer.without_circuit_breaker().prune(false).wait_for_servers(false)
+}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::driver::key_rule::{KEYLESS, KeyRule};
 use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use time::OffsetDateTime;
 
@@ -89,12 +90,16 @@ pub(super) fn has_waiting(dialect: &Dialect, key: &str) -> String {
 
 /// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
 pub(super) fn first_dead(dialect: &Dialect, key: &str) -> String {
+    of_first_dead(dialect, "id", key)
+}
+
+fn of_first_dead(dialect: &Dialect, value: &str, key: &str) -> String {
     let rows = if dialect.is_mysql {
         format!("dead_key = {key} ORDER BY /*!80000 dead_key, */")
     } else {
         format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id,")
     };
-    format!("(SELECT id FROM {{failures}} {} WHERE {rows} id LIMIT 1)", dialect.using("dead_in_order"))
+    format!("(SELECT {value} FROM {{failures}} {} WHERE {rows} id LIMIT 1)", dialect.using("dead_in_order"))
 }
 
 /// Reads the first column.
@@ -108,10 +113,22 @@ pub(super) fn first_blocking(dialect: &Dialect, key: &str) -> String {
     format!("(SELECT min(id + 0) FROM {{failures}} {index} WHERE blocks_key = true AND key_id = {key})")
 }
 
+/// Whether some keys continue after a dead letter.
+pub(super) fn passes_dead_letters(scope: &Scope) -> bool {
+    !scope.dead_letters_block || scope.key_rule.as_deref().is_some_and(KeyRule::passes_keyless_dead_letters)
+}
+
 /// The id of the dead letter that blocks a key, if any.
 pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope, key: &str) -> String {
-    if scope.dead_letters_block {
+    if !passes_dead_letters(scope) {
         first_dead(dialect, key)
+    } else if scope.dead_letters_block {
+        // One row shows the kind of key, so a long list of keyless dead letters is not read.
+        let prefix = (dialect.bytes)(KEYLESS.as_bytes());
+        let length = KEYLESS.len();
+        let id_if_keyed =
+            format!("CASE WHEN substr(message_key, 1, {length}) <> {prefix} THEN id END AS keyed_id");
+        format!("coalesce({}, {})", of_first_dead(dialect, &id_if_keyed, key), first_blocking(dialect, key))
     } else if scope.blocks_keys {
         first_blocking(dialect, key)
     } else {

@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::keys::{blocking_dead_letter, has_waiting, key_ids, reschedule};
+use super::keys::{blocking_dead_letter, has_waiting, key_ids, passes_dead_letters, reschedule};
 use super::{auto_replays, envelope, successors, triggers};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
@@ -241,7 +241,7 @@ pub(crate) async fn blocked(
     }
     let wanted = db.dialect().rows(keys.iter().map(|key| (db.dialect().text)(&key.to_string())));
     let mut needs_append = is_blocked(db.dialect(), scope, "w.wanted");
-    if !scope.dead_letters_block {
+    if passes_dead_letters(scope) {
         needs_append += &format!(" OR {} IS NOT NULL", successors::awaiting(db.dialect(), "w.wanted"));
     }
     let sql = format!("WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {needs_append}");

@@ -82,25 +82,24 @@ pub(super) async fn verifiable_route(
     if subscription.bindings.is_empty() {
         return Ok(None);
     }
-    let mut route = subscription.clone();
     // Only a setting that loses events should pause the relay.
+    let mut route = subscription.clone();
     route.requires_order = false;
     let findings = broker.check(&route).await?;
     Ok(findings.iter().all(|finding| finding.severity != Severity::Unseen).then_some(route))
 }
 
-pub(super) fn log_guarantees<S: InboxStore>(
-    subscription: &Subscription,
-    consumer: &Consumer<S>,
-    prunes: bool,
-) {
+pub(super) fn log_guarantees<S: InboxStore>(subscription: &Subscription, consumer: &Consumer<S>) {
     let effect = match (consumer.is_verified(), consumer.is_leased()) {
         (true, _) => "verifies that the application commits once for",
         (false, true) => "calls its handler at least once for",
         (false, false) => "commits once for",
     };
     let order = match (subscription.requires_order, subscription.retry.blocks_keys()) {
-        (true, _) => "in each key's order, which a retry or dead letter blocks",
+        (true, _) if subscription.retry.dead_letters_block() => {
+            "in each key's order, which a retry or dead letter blocks"
+        }
+        (true, _) => "in each key's order, which a retry blocks",
         (false, true) => "in each key's order of delivery",
         (false, false) => "in no guaranteed order",
     };
@@ -108,7 +107,7 @@ pub(super) fn log_guarantees<S: InboxStore>(
     let breaker = if consumer.has_circuit_breaker() { "with" } else { "without" };
     let kept = match consumer.retention_age() {
         Some(age) => format!("for {:.1} days", age.as_secs_f64() / 86_400.0),
-        None if prunes => {
+        None if consumer.stated_pruning() == Some(true) => {
             "for ever, because the source's or the outbox's retention is unlimited or unknown".to_owned()
         }
         None => "for ever".to_owned(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::Choice;
 use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
 use aftercommit_inbox::driver::deployment::Queues;
 use aftercommit_inbox::{Consumer, InboxStore, Running};
@@ -67,7 +68,6 @@ impl Program {
     /// of [`run_with`](Service::run_with).
     pub fn service<S: InboxStore + Clone>(&self, store: S, broker_url: &str) -> Service<S> {
         let mut service = Service::on(store, BrokerSource::Url(aftercommit_core::Secret::new(broker_url)))
-            .failures_in_database(false)
             .shutdown_on(std::future::pending())
             .server_shutdown_timeout(Duration::MAX);
         let parts = &mut service.parts;
@@ -92,8 +92,7 @@ impl Program {
     }
 }
 
-/// Creates a consumer that needs the migrated database or the broker. The service adds none of its defaults
-/// to it but the retention.
+/// Creates a consumer that needs the migrated database or the broker. The service derives its retention.
 pub trait ConsumerFactory<S: InboxStore>: Send + Sync {
     /// Creates the consumer of these subscriptions. During a move, it is first called for the queues on the
     /// previous broker.
@@ -104,8 +103,11 @@ pub trait ConsumerFactory<S: InboxStore>: Send + Sync {
         subscriptions: &'a [Subscription],
     ) -> BoxFuture<'a, Result<Consumer<S>, ServiceError>>;
 
-    /// Whether the service [derives](Service::prune) the consumer's retention.
-    fn derives_retention(&self) -> bool;
+    /// Whether the service [derives](Service::prune) the consumer's retention, or `None` if that is left to the default.
+    fn stated_pruning(&self) -> Option<bool>;
+
+    /// Returns the settings of its handler that a consumer must state if it last ran under more lenient defaults.
+    fn unstated_choices<'a>(&'a self, store: &'a S) -> BoxFuture<'a, Result<Vec<Choice>, ServiceError>>;
 
     /// Called when the consumer has started.
     fn started(&self, running: &Running);

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use aftercommit_core::{Broker, ConfigError, ConsumerName, FailureStorage, Subscription};
+use aftercommit_core::{Broker, ConfigError, ConsumerName, Subscription};
 use aftercommit_inbox::deployment::BrokerMove;
 use aftercommit_inbox::driver::deployment::{Queues, announce, declare};
 use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
@@ -49,19 +49,32 @@ impl<S: InboxStore + Clone> Parts<S> {
         if let Some(url) = &self.previous_broker {
             product_of(url.expose()).map_err(ServiceError::ConnectPrevious)?;
         }
+        self.apply_failure_storage();
         for Member { subscriptions, definition } in &mut self.consumers {
             for subscription in subscriptions {
                 subscription.migrates_broker &= self.migrates;
                 *subscription = subscription.clone().with_topic_prefix(&self.topic_prefix);
-                if self.stores_failures {
-                    subscription.failures = FailureStorage::Database;
-                }
                 if matches!(definition, Definition::Built(_)) {
                     adapt_topic(subscription, product)?;
                 }
             }
         }
         Ok(refuse_shared_sources(&self.subscriptions(), product)?)
+    }
+
+    /// Applies [`Service::failures_in_database`](super::Service::failures_in_database) to the subscriptions.
+    pub(crate) fn apply_failure_storage(&mut self) {
+        for subscription in self.consumers.iter_mut().flat_map(|member| &mut member.subscriptions) {
+            let given = subscription.clone();
+            *subscription = match self.stores_failures {
+                Some(true) if given.has_failures_at_broker() => {
+                    given.with_order(subscription.order()).failures_in_database()
+                }
+                Some(true) => given.failures_in_database(),
+                Some(false) if !given.states_failures() => given.failures_at_broker(),
+                _ => given,
+            };
+        }
     }
 
     /// A shutdown lets a running migration finish.
@@ -89,6 +102,8 @@ impl<S: InboxStore + Clone> Parts<S> {
         started.broker = Some(Arc::clone(&brokers.current));
         // Before any table is used, so that the error names every missing privilege.
         self.unless_stopped(self.retry(|| self.store.check().map_err(ServiceError::Check))).await?;
+        // Before a declaration, which would already follow the defaults.
+        self.unless_stopped(self.retry(|| self.refuse_unstated_choices(&*brokers.current))).await?;
         if let Some(change) = self.unless_stopped(self.declare(&brokers)).await? {
             self.leave_previous_broker(&change, started).await?;
         }
@@ -160,7 +175,7 @@ impl<S: InboxStore + Clone> Parts<S> {
                 .map(|(_, queue)| queue.clone())
                 .collect();
             if !subscriptions.is_empty() {
-                let consumer = self.build(member, &**change.previous(), &subscriptions).await?;
+                let consumer = self.build(member, &**change.previous(), &subscriptions).await?.prune(false);
                 prepared.push(Prepared { member, consumer, subscriptions });
             }
         }
@@ -175,13 +190,13 @@ impl<S: InboxStore + Clone> Parts<S> {
         for member in &self.consumers {
             let Some(first) = member.subscriptions.first() else { continue };
             let mut consumer = self.build(member, broker, &member.subscriptions).await?;
-            if self.prunes(member) && consumer.retention_age().is_none() {
+            if self.stated_pruning(member).unwrap_or(true) {
                 if !retentions.contains_key(&first.consumer) {
                     retentions.insert(&first.consumer, self.safe_retention(broker, first).await?);
                 }
-                if let Some(retention) = retentions[&first.consumer] {
-                    consumer = consumer.retention(retention);
-                }
+                consumer = consumer.derived_retention(retentions[&first.consumer]);
+            } else {
+                consumer = consumer.prune(false);
             }
             if self.declares {
                 consumer = consumer.declare_when_missing(true);
@@ -197,19 +212,14 @@ impl<S: InboxStore + Clone> Parts<S> {
         broker: &dyn Broker,
         subscriptions: &[Subscription],
     ) -> Result<Consumer<S>, Halt> {
-        match &member.definition {
-            Definition::Built(consumer) => Ok(Consumer::clone(consumer)),
+        let consumer = match &member.definition {
+            Definition::Built(consumer) => Consumer::clone(consumer),
             Definition::Factory(factory) => {
-                self.retry(|| factory.build(&self.store, broker, subscriptions)).await
+                self.retry(|| factory.build(&self.store, broker, subscriptions)).await?
             }
-        }
-    }
-
-    fn prunes(&self, member: &Member<S>) -> bool {
-        match &member.definition {
-            Definition::Built(_) => self.prunes,
-            Definition::Factory(factory) => self.prunes && factory.derives_retention(),
-        }
+        };
+        // The service waits instead, so that its health gives the reason.
+        Ok(consumer.wait_for_servers(false))
     }
 
     /// Returns the retention that outlasts every redelivery to this subscription's inbox.
@@ -252,7 +262,7 @@ impl<S: InboxStore + Clone> Parts<S> {
         let start = || consumer.clone().start_all(Arc::clone(broker), subscriptions.clone());
         let running = self.retry(|| start().map_err(ServiceError::starting(&subscriptions[0]))).await?;
         for subscription in subscriptions.iter().filter(|subscription| !subscription.is_draining) {
-            log_guarantees(subscription, consumer, self.prunes(member));
+            log_guarantees(subscription, consumer);
         }
         if let Definition::Factory(factory) = &member.definition {
             factory.started(&running);

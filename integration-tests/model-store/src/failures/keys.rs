@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::driver::key_rule::{KEYLESS, KeyRule};
 use aftercommit_inbox::driver::failures::{Gap, KeyId, Scope};
 
 use super::table::rows_of;
@@ -29,7 +30,12 @@ pub(super) fn waiting(db: &Engine, key: KeyId, order: Order) -> Vec<&FailureRow>
 }
 
 pub(super) fn blocking_dead_letter(db: &Engine, scope: &Scope, key: KeyId) -> Option<i64> {
-    let blocks = |row: &&FailureRow| scope.dead_letters_block || (scope.blocks_keys && row.blocks_key);
+    let passes_keyless = scope.key_rule.as_deref().is_some_and(KeyRule::passes_keyless_dead_letters);
+    let blocks = |row: &&FailureRow| {
+        let is_keyless = row.ordering_key.as_ref().is_none_or(|key| key.starts_with(KEYLESS.as_bytes()));
+        let is_passed = !scope.dead_letters_block || (passes_keyless && is_keyless);
+        !is_passed || (scope.blocks_keys && row.blocks_key)
+    };
     rows_of(db, key).filter(|row| !row.is_waiting()).filter(blocks).map(|row| row.id).min()
 }
 

@@ -18,7 +18,7 @@ struct Options {
     /// The queue or topic that this consumer reads
     #[arg(long, value_name = "NAME", requires = "consumer", help_heading = HEADING)]
     source: Vec<String>,
-    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue except on PostgreSQL
+    /// Where it keeps retries and dead letters: `database` (default), or `broker`, which needs a dead-letter queue
     #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage, help_heading = HEADING)]
     failures: Vec<FailureStorage>,
     /// A binding that the queue must have, as exchange and routing key (repeatable). On RabbitMQ, the broker URL needs `management`
@@ -53,10 +53,6 @@ impl Consumers {
         self.names.iter().enumerate().map(|(index, (_, name))| self.subscription(index, name)).collect()
     }
 
-    pub(crate) const fn assumes_failures_at_broker(&self) -> bool {
-        self.failures.len() < self.names.len()
-    }
-
     fn subscription(&self, index: usize, name: &str) -> Result<Subscription, CommandError> {
         let usage = |what: &str| {
             CommandError::Usage(format!("--consumer {name} {what}; repeat --consumer for each source"))
@@ -64,11 +60,11 @@ impl Consumers {
         let [source] = self.of(index, &self.sources)[..] else {
             return Err(usage("needs exactly one --source"));
         };
-        // An empty policy, because the consumer's retry tiers do not concern the relay.
-        let mut subscription = Subscription::new(name, source)?.with_retry(RetryPolicy::new([])?);
+        // Neither the consumer's retry tiers nor its order concern the relay.
+        let mut subscription = Subscription::new(name, source)?.with_retry(RetryPolicy::new([])?).unordered();
         match self.of(index, &self.failures)[..] {
             [] => {}
-            [failures] => subscription.failures = *failures,
+            [failures] => subscription = subscription.with_failures(*failures),
             _ => return Err(usage("has more than one --failures")),
         }
         for binding in self.of(index, &self.bindings) {

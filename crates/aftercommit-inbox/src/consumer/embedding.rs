@@ -1,0 +1,39 @@
+//! What a service and the `aftercommit` program set on a consumer beyond its public settings.
+
+use crate::consumer::Consumer;
+use crate::retention::{Pruning, Retention};
+use crate::scheduler::breaker::Selection;
+use crate::store::InboxStore;
+
+impl<S: InboxStore> Consumer<S> {
+    /// Returns whether it derives a retention, or `None` if that is left to the default.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn stated_pruning(&self) -> Option<bool> {
+        match self.settings.pruning {
+            _ if self.retention.is_some() => Some(false),
+            Pruning::Unstated => None,
+            Pruning::Disabled => Some(false),
+            Pruning::Enabled | Pruning::Derived => Some(true),
+        }
+    }
+
+    /// Sets the retention that its service has derived from all sources of its inbox. With `None`, no retention is safe.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn derived_retention(mut self, retention: Option<Retention>) -> Self {
+        self.retention = retention;
+        self.settings.pruning = Pruning::Derived;
+        self
+    }
+
+    /// Applies the circuit breaker to every failure of a message that has a key. Messages without one keep the current selection,
+    /// because one bad message among them would look like an outage and stop their whole source.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn circuit_breaker_for_keys(mut self) -> Self {
+        self.settings.breaker.keyless = self.settings.breaker.selection;
+        self.settings.breaker.selection = Selection::All;
+        self
+    }
+}
