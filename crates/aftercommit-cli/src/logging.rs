@@ -26,8 +26,8 @@ const SERVICE_FILTER: &str = "aftercommit=warn";
 /// An operator waits for the line that ends a move to another broker, so it is logged whatever the filter is.
 const MOVE_FILTER: &str = "aftercommit_inbox::deployment::broker_move=info";
 
-/// The warning about an index that a migration has left to the operator.
-const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
+/// The notice that a migration is building a large index, which can take minutes.
+const INDEX_FILTER: &str = "aftercommit_sql::index=info";
 
 /// The demo's planned failures would push its link off the screen.
 const DEMO_FILTER: &str = "aftercommit_inbox::lane::failure=off";
@@ -36,7 +36,7 @@ const DEMO_FILTER: &str = "aftercommit_inbox::lane::failure=off";
 pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CommandError> {
     let more = match command {
         _ if command.service().is_some() => SERVICE_FILTER,
-        Command::Migrate(_) | Command::Doctor(_) => INDEX_FILTER,
+        Command::Migrate(_) => INDEX_FILTER,
         Command::Demo(args) if args.console => DEMO_FILTER,
         _ => "",
     };

@@ -7,6 +7,7 @@
 
 use aftercommit_core::ConfigError;
 
+pub use crate::order::{Queued, publish_order};
 pub use crate::relay::running::WakeHandle;
 pub use crate::store::{
     Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, Place, Token, Unsent, Verdict,

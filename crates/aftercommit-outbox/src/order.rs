@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 /// The order in which one aggregate's events are published to one destination.
 ///
-/// Except with [`None`](Self::None), an aggregate's events without a sequence are published in insertion order, without waiting
-/// for confirmations. One that is refused is retried without blocking the others. Events without an aggregate are unordered.
+/// An aggregate's events have one order: that of their insertion, except that an event with a sequence also waits for those with a
+/// lower one. Events without an aggregate are unordered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {
-    /// In sequence, one at a time: each waits for the confirmation of the one before. An event that cannot be published
+    /// In order, one at a time: each waits for the confirmation of the one before. An event that cannot be published
     /// blocks only the later events of its aggregate, until it is published or discarded.
     #[default]
     Strict,
-    /// In sequence, without waiting for confirmations; the broker keeps the order within one partition, queue or
+    /// In order, without waiting for confirmations; the broker keeps the order within one partition, queue or
     /// channel. Faster for aggregates with many events. If one is refused or unconfirmed, those in flight with it
     /// overtake it; later ones wait as with [`Strict`](Self::Strict).
     Partition,
@@ -62,9 +62,50 @@ impl Orders {
     }
 }
 
+/// An unpublished event of one aggregate and destination.
+#[derive(Clone, Copy, Debug)]
+pub struct Queued<P> {
+    /// Any value that grows in insertion order.
+    pub position: P,
+    /// The event's sequence number.
+    pub sequence: Option<i64>,
+}
+
+/// Returns the positions of one aggregate's events to one destination, in the order in which they are published.
+///
+/// The next event is always the one that was inserted first, of the event with the lowest sequence and the first without a sequence.
+/// So there is a next event whatever the sequences are, and publishing it does not change the order of the others.
+#[must_use]
+pub fn publish_order<P: Copy + Ord>(mut events: Vec<Queued<P>>) -> Vec<P> {
+    events.sort_unstable_by_key(|event| (event.sequence, event.position));
+    let (unsequenced, sequenced) = events.split_at(events.partition_point(|event| event.sequence.is_none()));
+    let mut unsequenced = unsequenced.iter().map(|event| event.position).peekable();
+    let mut order = Vec::with_capacity(events.len());
+    for event in sequenced {
+        while let Some(earlier) = unsequenced.next_if(|position| *position < event.position) {
+            order.push(earlier);
+        }
+        order.push(event.position);
+    }
+    order.extend(unsequenced);
+    order
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn publish_order_is_insertion_order_except_for_lower_sequences() {
+        let order = |sequences: &[Option<i64>]| {
+            let events =
+                sequences.iter().enumerate().map(|(position, &sequence)| Queued { position, sequence });
+            publish_order(events.collect())
+        };
+        assert_eq!(order(&[None, Some(1), None, None, Some(2), None]), [0, 1, 2, 3, 4, 5]);
+        assert_eq!(order(&[Some(2), None, Some(1), None, Some(3)]), [1, 2, 0, 3, 4]);
+        assert_eq!(order(&[Some(3), Some(1), None, Some(2)]), [1, 2, 3, 0]);
+    }
 
     #[test]
     fn exceptions_differ_from_the_default_in_preserving_sequences() {

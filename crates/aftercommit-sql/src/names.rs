@@ -15,6 +15,9 @@ pub(crate) struct Tables {
     pub(crate) scheduled: String,
     /// The index of the events that are published in insertion order.
     #[cfg(feature = "sqlx-postgres")]
+    pub(crate) append_order: String,
+    /// The index that `append_order` replaces, from schema 3.
+    #[cfg(feature = "sqlx-postgres")]
     pub(crate) unsequenced: String,
     pub(crate) sequences: String,
     pub(crate) versions: String,
@@ -60,6 +63,8 @@ impl Tables {
             attempts: table("inbox_attempts"),
             events: table("outbox_events"),
             scheduled: table("outbox_scheduled"),
+            #[cfg(feature = "sqlx-postgres")]
+            append_order: table("outbox_append_order"),
             #[cfg(feature = "sqlx-postgres")]
             unsequenced: table("outbox_unsequenced"),
             sequences: table("inbox_sequences"),

@@ -1,5 +1,6 @@
 //! `OutboxAdmin` for every database.
 
+mod neighbours;
 pub(crate) mod scheduled;
 
 use std::time::Duration;
@@ -61,20 +62,15 @@ const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, 
 fn columns(dialect: &Dialect, names: &str) -> String {
     executor::list(names.split(", ").map(|name| match name {
         "size" => "length(payload) AS size".to_owned(),
-        "waits_for" => format!("CASE WHEN status <> 'published' THEN {} END AS {name}", unpublished("<")),
-        "holds_up" => format!("CASE WHEN status <> 'published' THEN {} END AS {name}", unpublished(">")),
+        "waits_for" => {
+            format!("CASE WHEN status <> 'published' THEN {} END AS {name}", neighbours::waits_for(dialect))
+        }
+        "holds_up" => {
+            format!("CASE WHEN status <> 'published' THEN {} END AS {name}", neighbours::holds_up(dialect))
+        }
         "headers" | "native" => dialect.to_text(name),
         _ => name.to_owned(),
     }))
-}
-
-/// The first unpublished event of the same aggregate whose sequence is lower or higher.
-fn unpublished(comparison: &str) -> String {
-    format!(
-        "(SELECT other.event_id FROM {{events}} AS other \
-         WHERE other.aggregate_id = {{events}}.aggregate_id AND other.destination = {{events}}.destination \
-         AND other.sequence {comparison} {{events}}.sequence AND other.published_at IS NULL ORDER BY other.sequence LIMIT 1)"
-    )
 }
 
 /// In microseconds.
@@ -254,7 +250,7 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
 pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
     let matches = matching(db.dialect(), filter);
     let age = age(db.dialect());
-    let next = unpublished(">");
+    let next = neighbours::holds_up(db.dialect());
     let all = union(filter, |Subset { condition, .. }| {
         format!(
             "SELECT destination, status, attempts, {age} AS age, CASE WHEN status = 'failed' AND {next} IS NOT NULL \

@@ -1,9 +1,12 @@
 //! Claims outbox events at a cost that does not grow with the backlog.
 //!
-//! The events of one aggregate and destination form a *queue*, ordered by `sequence`. Those without a sequence form a second queue,
-//! ordered by `position`; an event leaves that one when it is refused, and joins it only once it is due. The *head* of a queue is its
-//! first unpublished event. It looks unpublished whether it is unclaimed, claimed, or locked by an uncommitted claim, so nothing
-//! overtakes it.
+//! The unpublished events of one aggregate and destination form a *queue*, in their
+//! [`publish_order`](aftercommit_outbox::driver::publish_order). One index has those with a sequence, by `sequence`, and another those
+//! without, by `position`. A lookup reads both in one snapshot, and takes the event with the lower position. An event without a sequence
+//! that was inserted with a later due time joins its queue only then.
+//!
+//! The *head* of a queue is its first event. It looks unpublished whether it is unclaimed, claimed, locked by an uncommitted claim,
+//! refused or failed, so nothing overtakes it.
 //!
 //! One statement, or on MySQL one transaction, reads a *window* of the longest due events, and takes:
 //!

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::order::{Order, Orders};
+use crate::order::{Order, Orders, Queued, publish_order};
 use crate::store::Claimed;
 
 /// Events to publish in order, as indices into the batch.
@@ -20,22 +20,22 @@ pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     for (index, event) in events.iter().enumerate() {
         let destination = event.destination.name.as_str();
         let aggregate = event.message.aggregate_id.as_deref();
-        let is_sequenced = event.sequence.is_some();
         let order = if aggregate.is_some() { orders.of(destination) } else { Order::None };
-        // A failure does not block events without a sequence, so they need not wait for confirmations.
-        let new_run = || Run { events: vec![index], one_by_one: is_sequenced && order == Order::Strict };
+        let new_run = || Run { events: vec![index], one_by_one: order == Order::Strict };
         if order == Order::None {
             runs.push(new_run());
             continue;
         }
-        let run = *known.entry((aggregate, destination, is_sequenced)).or_insert(runs.len());
+        let run = *known.entry((aggregate, destination)).or_insert(runs.len());
         match runs.get_mut(run) {
             Some(run) => run.events.push(index),
             None => runs.push(new_run()),
         }
     }
-    for run in &mut runs {
-        run.events.sort_by_key(|index| events[*index].sequence);
+    for run in runs.iter_mut().filter(|run| run.events.len() > 1) {
+        let queued =
+            run.events.iter().map(|&position| Queued { position, sequence: events[position].sequence });
+        run.events = publish_order(queued.collect());
     }
     runs
 }
@@ -65,18 +65,20 @@ mod tests {
             event("orders", "K", 0),
             event("metrics", "K", 4),
             event("metrics", "K", 5),
-            event("orders", "K", 0),
+            event("orders", "K", 6),
+            event("orders", "M", 0),
+            event("orders", "M", 0),
         ];
         let orders = Orders::default().with("metrics", Order::None).with("billing", Order::Partition);
         let found: Vec<_> =
             runs(&events, &orders).into_iter().map(|run| (run.events, run.one_by_one)).collect();
         let expected = [
-            (vec![2, 0], true),
+            (vec![2, 0, 4, 7], true),
             (vec![1], true),
             (vec![3], false),
-            (vec![4, 7], false),
             (vec![5], false),
             (vec![6], false),
+            (vec![8, 9], true),
         ];
         assert_eq!(found, expected);
     }

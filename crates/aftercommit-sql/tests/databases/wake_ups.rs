@@ -146,7 +146,7 @@ async fn poll_claims_what_a_claim_would<S: ProducerStore>(database: &Database<S>
     assert_eq!(poll(&|wanted| wanted.refused = Some(true), all).await, ["1"]);
 
     let mut tx = store.transaction().await;
-    outbox.schedule_after(&mut tx, &event("2"), HOUR).await.unwrap();
+    outbox.schedule_after(&mut tx, &event("2").with_aggregate_id("order-2").unwrap(), HOUR).await.unwrap();
     tx.commit().await.unwrap();
     store.advance_schedule(2 * HOUR).await;
     eventually(async || poll(&|wanted| wanted.refused = Some(false), all).await, vec!["2".to_owned()]).await;

@@ -14,8 +14,7 @@ const TUNING: &str = "Tuning options";
 #[derive(Debug, clap::Args)]
 pub(crate) struct RelaySettings {
     /// Publish order within an aggregate: `strict` (default), `partition` or `none`. Except with `none`, events without a
-    /// `sequence` are published in insertion order while no publish fails. NAME limits the setting to one exchange or topic
-    /// (repeatable)
+    /// `sequence` are published in insertion order. NAME limits the setting to one exchange or topic (repeatable)
     #[arg(long, value_name = "[NAME=]ORDER", value_parser = order)]
     order: Vec<OrderSetting>,
     /// Number of refused attempts after which an event is marked as failed (default: 20)

@@ -16,7 +16,8 @@ cases! { <S: OutboxStore> "order":
     unordered_events_are_claimed_independently,
     destinations_do_not_wait_for_each_other,
     unsequenced_events_of_an_aggregate_have_one_holder,
-    refused_unsequenced_event_blocks_nothing,
+    refused_unsequenced_event_blocks_its_aggregate,
+    events_with_and_without_a_sequence_have_one_order,
     unsequenced_events_follow_insertion_order_not_transaction_start [ParallelTransactions],
     claim_spans_consecutively_written_aggregates,
     claim_skips_many_blocked_events,
@@ -145,13 +146,41 @@ async fn unsequenced_events_of_an_aggregate_have_one_holder<S: OutboxStore>(
     ctx.claim(10).await?.expect(&["K2", "K3", "K4"])
 }
 
-async fn refused_unsequenced_event_blocks_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.commit(&[unsequenced("K", 1)?, unsequenced("K", 2)?, unsequenced("K", 3)?]).await?;
-    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
-    ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: LEASE / 4 }).await?;
-    ctx.claim(10).await?.expect(&["K3"])?;
-    ctx.sandbox.pass(LEASE / 2).await?;
-    ctx.claim(10).await?.expect(&["K2"])
+async fn refused_unsequenced_event_blocks_its_aggregate<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.commit(&[unsequenced("K", 1)?, unsequenced("K", 2)?, sequenced("K", 3)?]).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: LEASE }).await?;
+    ctx.claim(10).await?.expect(&[])?;
+    ctx.sandbox.pass(2 * LEASE).await?;
+    let held = ctx.claim(1).await?;
+    held.expect(&["K1"])?;
+    ctx.put_back(&held, Verdict::Failed).await?;
+    ctx.claim(10).await?.expect(&[])
+}
+
+async fn events_with_and_without_a_sequence_have_one_order<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    // Each number is the event's place in the order. K6 waits for K5, which was inserted after K4.
+    ctx.commit(&[
+        unsequenced("K", 1)?,
+        sequenced("K", 2)?,
+        unsequenced("K", 3)?,
+        sequenced("K", 6)?,
+        unsequenced("K", 4)?,
+        sequenced("K", 5)?,
+        unsequenced("K", 7)?,
+    ])
+    .await?;
+    let held = ctx.claim(4).await?;
+    held.expect(&["K1", "K2", "K3", "K4"])?;
+    ctx.complete_some(&held, &["K1", "K2", "K3"]).await?;
+    ctx.claim(10).await?.expect(&[])?;
+    ctx.complete_some(&held, &["K4"]).await?;
+    let held = ctx.claim(1).await?;
+    held.expect(&["K5"])?;
+    ctx.claim(10).await?.expect(&[])?;
+    ctx.complete(&held).await?;
+    ctx.claim(10).await?.expect(&["K6", "K7"])
 }
 
 /// A transaction that waits for the aggregate's row began earlier, but inserts later, than the one that holds it.

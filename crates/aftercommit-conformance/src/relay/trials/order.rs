@@ -18,6 +18,7 @@ cases! { "order" where OutboxStore:
     two_relays_keep_the_order_of_each_aggregate,
     partition_order_keeps_each_aggregate_in_sequence,
     two_relays_publish_unsequenced_events_in_insertion_order,
+    mixed_aggregate_keeps_its_order_after_refusals,
     aggregate_order_survives_a_freeze_a_refusal_and_a_crash,
 }
 
@@ -126,6 +127,32 @@ async fn two_relays_publish_unsequenced_events_in_insertion_order<S: OutboxStore
         ctx.stop(relay).await?;
     }
     expect_order(&ctx.received(150).await?, &aggregates, 50)
+}
+
+/// Every third event has a sequence. The refused events have none.
+async fn mixed_aggregate_keeps_its_order_after_refusals<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let of = |number: i64| -> Result<Event, BoxError> {
+        let message = Message::new("{}").with_id(format!("K-{number}")).with_aggregate_id("K");
+        let event = Event::new(ctx.to.clone(), message)?;
+        Ok(if number % 3 == 0 { event.with_sequence(number / 3)? } else { event })
+    };
+    ctx.write(&(1..=12).map(of).collect::<Result<Vec<_>, _>>()?).await?;
+    let script = Script::record().at_message("K-1", Seam::Publish, Side::Before, 0, Fault::Fail).at_message(
+        "K-8",
+        Seam::Publish,
+        Side::Before,
+        0,
+        Fault::Fail,
+    );
+    let start = async || ctx.start_scripted(ctx.relay().await?.batch(5), &script).await;
+    let relays = [start().await?, start().await?];
+    ctx.until_published().await?;
+    for relay in relays {
+        ctx.stop(relay).await?;
+    }
+    let refused = ctx.database.rows().await?.iter().filter(|row| row.attempts > 0).count();
+    ensure!(refused == 2, "{refused} events were refused instead of 2");
+    expect_order(&ctx.received(12).await?, &["K"], 12)
 }
 
 async fn partition_order_keeps_each_aggregate_in_sequence<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {

@@ -26,6 +26,8 @@ use crate::timeout::with_timeout;
 
 pub(super) const MIGRATION: Migration = migration!("mysql");
 
+const OUTBOX_INDEX: &str = include_str!("../../../migrations/mysql/0004/outbox_events.sql");
+
 /// The comment of every table, which tells it from one of the application's with the same name.
 pub(super) const COMMENT: &str = "aftercommit";
 
@@ -68,8 +70,8 @@ fn steps(found: i32, schema: &str) -> String {
     );
     let quoted_schema = format!("CONCAT('`', REPLACE({schema}, '`', '``'), '`')");
     // Each of these checks for itself whether it has run.
-    for alteration in MIGRATION.alterations {
-        steps += &alteration.sql.replace("{schema}", schema).replace("{quoted_schema}", &quoted_schema);
+    for sql in MIGRATION.alterations.iter().map(|alteration| alteration.sql).chain([OUTBOX_INDEX]) {
+        steps += &sql.replace("{schema}", schema).replace("{quoted_schema}", &quoted_schema);
     }
     steps + "DEALLOCATE PREPARE aftercommit;\n" + RECORD_VERSIONS
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(
     settings.can_write()?;
     let tables = access::check(&mut conn, installed, Role::Worker).await?;
     if side == Side::Outbox {
-        index::check(&mut conn, &installed.tables).await.map_err(failed)?;
+        index::check(&mut conn, &installed.tables).await?;
     }
     conn.rollback().await.map_err(failed)?;
     options.accepted.check(settings.unsafe_settings().chain(unlogged_tables(&tables)))

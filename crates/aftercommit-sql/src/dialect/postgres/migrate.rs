@@ -5,6 +5,7 @@ use aftercommit_inbox::driver::admin::Role;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
 
+use super::inbox::PgInbox;
 use super::installation::{FIND, INDEPENDENT, Installation};
 use super::options::PgInboxOptions;
 use super::outbox::index;
@@ -45,7 +46,7 @@ impl PgInboxOptions {
             || format!("(SELECT coalesce(existing, first) FROM ({FIND}) AS schemas (existing, first))"),
             |name| format!("'{}'", name.as_str()),
         );
-        let index = if_missing(&Tables::new(None, &self.prefix).unsequenced, index::CREATE);
+        let index = index::script(&Tables::new(None, &self.prefix));
         SCRIPT_HEADER.to_owned() + &script(&schema, &self.prefix, &(steps(0) + &index))
     }
 }
@@ -84,7 +85,9 @@ pub(crate) fn if_missing(relation: &str, sql: &str) -> String {
     format!("IF to_regclass('{relation}') IS NULL THEN\n{sql}END IF;\n")
 }
 
+/// `inbox` provides a second connection, if the outbox has to be indexed concurrently.
 pub(super) async fn run(
+    inbox: &PgInbox,
     conn: &mut PgConnection,
     target: &Installation,
     prefix: &Name,
@@ -110,10 +113,14 @@ pub(super) async fn run(
         let script = script(&(DIALECT.text)(&target.schema), prefix, &steps(found));
         sqlx::raw_sql(AssertSqlSafe(script)).execute(&mut *transaction).await.map_err(failed)?;
     }
-    index::add(&mut transaction, &target.tables).await.map_err(failed)?;
+    let lacks_index = index::add(&mut transaction, &target.tables).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     if is_pending {
         log_migrated(found);
+    }
+    if lacks_index {
+        let mut locker = inbox.acquire().await?.detach();
+        index::build_concurrently(conn, &mut locker, &target.tables).await.map_err(failed)?;
     }
     Ok(())
 }

@@ -105,16 +105,17 @@ impl PgInbox {
 
     /// Creates or upgrades the inbox and outbox tables.
     ///
-    /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
+    /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations. A large or
+    /// locked outbox is indexed last and concurrently, which waits for the database's open transactions.
     ///
     /// # Errors
     /// [`Fault::Schema`] if the tables are newer than this release or the role may not read their version,
     /// [`Fault::Refused`] if the role may not create or
     /// alter them, or while a consumer or relay runs on an earlier version of them. [`Fault::Unavailable`] or
-    /// [`Fault::Conflict`] if a retry may succeed. A failed migration changes nothing.
+    /// [`Fault::Conflict`] if a retry may succeed. A failed migration changes no table.
     ///
     /// # Cancel safety
-    /// A dropped future has applied either all migrations or none.
+    /// A dropped future has applied either all migrations or none. The next call completes the outbox's index.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         self.migrate_boxed().await
     }
@@ -124,7 +125,7 @@ impl PgInbox {
             // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
             let mut conn = self.acquire().await?.detach();
             let target = self.installation_on(&mut conn).await?;
-            migrate::run(&mut conn, &target, &self.0.options.prefix).await?;
+            migrate::run(self, &mut conn, &target, &self.0.options.prefix).await?;
             self.0.installation.get_or_init(|| target);
             Ok(())
         })

@@ -22,7 +22,11 @@ use crate::roles::refuse_missing;
 
 const MIGRATION: Migration = migration!("sqlite");
 
-const UNSEQUENCED_INDEX: &str = include_str!("../../../migrations/sqlite/additive/outbox_unsequenced.sql");
+const OUTBOX_INDEX: &str = include_str!("../../../migrations/sqlite/0004/outbox_events.sql");
+
+/// Returns a row if [`OUTBOX_INDEX`] exists.
+pub(super) const FIND_OUTBOX_INDEX: &str =
+    "SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_append_order'";
 
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
     name TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
@@ -45,7 +49,7 @@ impl SqliteInboxOptions {
         script += &fail_if(&is_current, &not_needed);
         script += &fail_if(&is_in_use(&DIALECT), STOP_FIRST);
         script.extend(MIGRATION.alterations.iter().map(|alteration| alteration.sql));
-        self.tables().fill(&(script + RECORD_VERSIONS))
+        self.tables().fill(&(script + OUTBOX_INDEX + RECORD_VERSIONS))
     }
 }
 
@@ -58,7 +62,7 @@ fn creations(found: i32) -> String {
         .filter(|line| !line.starts_with("INSERT INTO sqlite_sequence"))
         .collect();
     let own_tables = OWN_TABLES.replace("{select}", "SELECT");
-    if_not_exists(&[VERSIONS, ";\n", &tables, FIRST_FAILURE_ID, &own_tables, UNSEQUENCED_INDEX].concat())
+    if_not_exists(&[VERSIONS, ";\n", &tables, FIRST_FAILURE_ID, &own_tables].concat())
 }
 
 /// Statements that fail with this message if the condition holds. SQLite raises errors only in constraints and triggers.
@@ -77,8 +81,7 @@ pub(super) async fn is_current(
     if version(conn, options).await? != Some(VERSION) {
         return Ok(false);
     }
-    let has_index = "SELECT count(*) > 0 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'";
-    sqlx::query_scalar(options.tables().sql(has_index)).fetch_one(conn).await
+    Ok(sqlx::query(options.tables().sql(FIND_OUTBOX_INDEX)).fetch_optional(conn).await?.is_some())
 }
 
 /// Runs in one transaction, whose write lock excludes other instances.
@@ -92,9 +95,9 @@ pub(super) async fn run(
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
     let found = version(&mut transaction, options).await.map_err(failed)?.unwrap_or(0);
     if !is_pending(found).map_err(|error| with_path(file, &error))? {
-        // Without this index, events that have no sequence are not kept in order. The startup check reports a missing table.
+        // A relay does not start without this index. The startup check reports a missing table.
         if exists(&mut transaction, &tables.events).await.map_err(failed)? {
-            sqlx::raw_sql(tables.sql(UNSEQUENCED_INDEX)).execute(&mut *transaction).await.map_err(failed)?;
+            sqlx::raw_sql(tables.sql(OUTBOX_INDEX)).execute(&mut *transaction).await.map_err(failed)?;
         }
         return transaction.commit().await.map_err(failed);
     }
@@ -118,6 +121,7 @@ async fn alter(conn: &mut SqliteConnection, tables: &Tables) -> Result<(), sqlx:
             sqlx::raw_sql(tables.sql(alteration.sql)).execute(&mut *conn).await?;
         }
     }
+    sqlx::raw_sql(tables.sql(OUTBOX_INDEX)).execute(&mut *conn).await?;
     sqlx::raw_sql(tables.sql(RECORD_VERSIONS)).execute(conn).await.map(drop)
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::OutboxStore;
 use aftercommit_outbox::driver::{ClaimRequest, Claimed, Token, Unsent, WakeHandle};
@@ -21,6 +21,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 use time::OffsetDateTime;
 
 use super::inbox::SqliteInbox;
+use super::migrate::FIND_OUTBOX_INDEX;
 use super::options::SqliteOutboxOptions;
 use super::standalone;
 use super::transaction::SqliteWriteTransaction;
@@ -140,12 +141,11 @@ impl_outbox_store!(
 
         async fn check(&self) -> Result<(), StoreError> {
             self.inbox.check().await?;
-            let index =
-                self.inbox.query("SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
+            let index = self.inbox.query(FIND_OUTBOX_INDEX);
             if self.inbox.read::<(i64,)>("checking the tables", index).await?.is_empty() {
-                tracing::warn!(
-                    "outbox events without a sequence may be published out of their aggregate's order, because an index is missing; run migrate()"
-                );
+                let what = "the outbox lacks the index outbox_append_order, which a relay needs to keep an aggregate's order; \
+                    run migrate()";
+                return Err(StoreError::new(Fault::Schema, what));
             }
             Ok(())
         }

@@ -34,7 +34,10 @@ async fn rows_read(sandbox: &Sandbox, outbox: &PgOutbox, updates: i64) -> i64 {
 #[tokio::test]
 async fn claim_of_ordered_events_does_not_read_the_backlog() {
     const EVENTS: i64 = 10_000;
-    for (aggregate, sequence) in [("n % 5", "n"), ("n / 2000", "n"), ("0", "n"), ("n % 5", "NULL")] {
+    const MIXED: &str = "CASE WHEN n % 2 = 0 THEN n END";
+    let backlogs =
+        [("n % 5", "n"), ("n / 2000", "n"), ("0", "n"), ("n % 5", "NULL"), ("0", "NULL"), ("0", MIXED)];
+    for (aggregate, sequence) in backlogs {
         let sandbox = shared_sandbox().await;
         let outbox = store(&sandbox, sandbox.options()).await.outbox();
         let backlog = format!(
@@ -130,7 +133,7 @@ async fn empty_poll_does_not_read_the_published_events() {
 async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() {
     const PUBLISHED: i64 = 1000;
     const QUEUES_READ: &str = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes \
-        WHERE schemaname = $1 AND indexrelname ~ 'outbox.*sequence'";
+        WHERE schemaname = $1 AND indexrelname ~ 'outbox.*(sequence|append_order)'";
     for sequence in ["n", "NULL"] {
         let sandbox = shared_sandbox().await;
         let outbox = store(&sandbox, sandbox.options()).await.outbox();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::Order;
-use aftercommit_outbox::driver::{ClaimRequest, Token};
+use aftercommit_outbox::driver::{ClaimRequest, Queued, Token, publish_order};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlRow;
 use time::OffsetDateTime;
@@ -29,33 +29,42 @@ const COLUMNS: &str = "next_attempt_at, position, event_id, sequence, attempts, 
 
 #[derive(Clone)]
 struct Queue {
-    /// The column `queue`.
-    kind: i64,
     aggregate: String,
     destination: String,
 }
 
-impl Queue {
-    fn literals(&self) -> [String; 3] {
-        [self.kind.to_string(), text(&self.aggregate), text(&self.destination)]
-    }
-}
-
-/// A query for the positions of a queue's first events. One without a sequence joins its queue when it is due.
+/// Two queries for a queue's first events: those with a sequence, and those without.
 ///
-/// To read in the order of the index, MySQL needs its first columns in ORDER BY, and MariaDB needs them left out.
+/// To read in the order of the index, MySQL needs its first columns in ORDER BY, unless they are NULL. MariaDB needs them left out.
 fn first_events(
-    [kind, aggregate, destination]: &[String; 3],
+    aggregate: &str,
+    destination: &str,
     columns: &str,
     except: &[i64],
     limit: usize,
-) -> String {
-    format!(
-        "SELECT {columns} FROM {{events}} FORCE INDEX (by_queue) WHERE queue = {kind} AND aggregate_id = {aggregate} \
-         AND destination = {destination} AND (sequence IS NOT NULL OR claims > 0 OR next_attempt_at <= {NOW}) AND position NOT IN ({}) \
-         ORDER BY /*!80000 queue, aggregate_id, destination, */ sequence, position LIMIT {limit}",
+) -> [String; 2] {
+    let in_queue = format!(
+        "aggregate_id = {aggregate} AND destination = {destination} AND position NOT IN ({})",
         list(except.iter().chain(&[0]))
-    )
+    );
+    [
+        format!(
+            "(SELECT {columns} FROM {{events}} FORCE INDEX (by_queue) WHERE queue = 1 AND {in_queue} \
+             ORDER BY /*!80000 queue, aggregate_id, destination, */ sequence, position LIMIT {limit})"
+        ),
+        format!(
+            "(SELECT {columns} FROM {{events}} FORCE INDEX (by_publication) WHERE published_at IS NULL AND sequence IS NULL \
+             AND {in_queue} AND (claims > 0 OR next_attempt_at <= {NOW}) \
+             ORDER BY /*!80000 aggregate_id, destination, */ position LIMIT {limit})"
+        ),
+    ]
+}
+
+/// A queue whose head the claim has taken.
+struct OpenQueue {
+    queue: Queue,
+    /// The positions of its events that the claim has taken.
+    taken: Vec<i64>,
 }
 
 enum Candidate {
@@ -119,7 +128,7 @@ impl Claim<'_> {
             )
         });
         let sql = format!(
-            "SELECT position, next_attempt_at, queue, aggregate_id, destination FROM {{events}} FORCE INDEX (by_due) \
+            "SELECT position, next_attempt_at, aggregate_id, destination FROM {{events}} FORCE INDEX (by_due) \
              WHERE outcome IS NULL AND next_attempt_at <= {NOW} AND {} {after} ORDER BY next_attempt_at, position LIMIT {}",
             selected(&DIALECT, self.wanted),
             window.size
@@ -133,11 +142,10 @@ impl Claim<'_> {
         let mut candidates = Vec::new();
         let mut queues = HashSet::new();
         for row in &rows {
-            let [aggregate, destination] = [3, 4].map(|column| row.text(column).unwrap_or_default());
-            match row.int(2).filter(|_| self.wanted.orders.of(destination) != Order::None) {
-                Some(kind) if queues.insert((kind, aggregate, destination)) => {
+            let destination = row.text(3).unwrap_or_default();
+            match row.text(2).filter(|_| self.wanted.orders.of(destination) != Order::None) {
+                Some(aggregate) if queues.insert((aggregate, destination)) => {
                     candidates.push(Candidate::Queue(Queue {
-                        kind,
                         aggregate: aggregate.to_owned(),
                         destination: destination.to_owned(),
                     }))
@@ -154,7 +162,7 @@ impl Claim<'_> {
             .filter(|_| end.is_some() && queues.len() < limit)
         {
             let mut others = self.other_queues(last, limit).await?;
-            others.retain(|other| !queues.contains(&(other.kind, &other.aggregate, &other.destination)));
+            others.retain(|other| !queues.contains(&(other.aggregate.as_str(), other.destination.as_str())));
             candidates.extend(others.into_iter().map(Candidate::Queue));
         }
         Ok((candidates, end))
@@ -165,11 +173,8 @@ impl Claim<'_> {
     /// Each lookup is a statement, because MySQL seeks in an index only with a bound that is constant in its statement. Their number per
     /// round trip doubles, so that few are wasted where there are few aggregates.
     async fn other_queues(&mut self, start: &Queue, limit: usize) -> Result<Vec<Queue>, StoreError> {
-        let next = format!(
-            "SELECT coalesce(min(aggregate_id), x'') INTO @aftercommit FROM {{events}} FORCE INDEX (by_queue) \
-             WHERE queue = {} AND aggregate_id > @aftercommit; SELECT @aftercommit; ",
-            start.kind
-        );
+        let next = "SELECT coalesce(min(aggregate_id), x'') INTO @aftercommit FROM {events} FORCE INDEX (by_publication) \
+             WHERE published_at IS NULL AND aggregate_id > @aftercommit; SELECT @aftercommit; ";
         let mut queues = Vec::new();
         let mut seen = HashSet::from([start.aggregate.clone()]);
         let mut sql = format!("SET @aftercommit = CAST({} AS BINARY); ", text(&start.aggregate));
@@ -182,17 +187,17 @@ impl Claim<'_> {
                 if !seen.insert(aggregate.clone()) {
                     return Ok(queues);
                 }
-                queues.extend((!aggregate.is_empty()).then(|| Queue { aggregate, ..start.clone() }));
+                queues.extend(
+                    (!aggregate.is_empty())
+                        .then(|| Queue { aggregate, destination: start.destination.clone() }),
+                );
             }
         }
         Ok(queues)
     }
 
-    /// Takes the candidates that are events, and the heads of the others. Returns the queues whose heads it took, with those.
-    async fn take_heads(
-        &mut self,
-        mut candidates: &[Candidate],
-    ) -> Result<VecDeque<(Queue, Vec<i64>)>, StoreError> {
+    /// Takes the candidates that are events, and the heads of the others. Returns the queues whose heads it took.
+    async fn take_heads(&mut self, mut candidates: &[Candidate]) -> Result<VecDeque<OpenQueue>, StoreError> {
         let mut open = VecDeque::new();
         let condition = format!("{DUE} AND {}", selected(&DIALECT, self.wanted));
         while !candidates.is_empty() && self.remaining() > 0 {
@@ -200,55 +205,94 @@ impl Claim<'_> {
             let count = self.remaining().max(candidates.len() / 8);
             let (next, rest) = candidates.split_at(count.min(candidates.len()));
             candidates = rest;
-            let mut heads = self.heads(next.iter().filter_map(Candidate::queue)).await?.into_iter();
+            let queues: Vec<_> = next.iter().filter_map(Candidate::queue).collect();
+            let mut heads = self.next_events(&queues, &[]).await?.into_iter();
             let positions = Vec::from_iter(next.iter().map(|candidate| match candidate {
                 Candidate::Event(position) => Some(*position),
-                Candidate::Queue(_) => heads.next().and_then(|row| row.int(0)),
+                Candidate::Queue(_) => heads.next().flatten(),
             }));
             let locked = self.lock(positions.iter().flatten().copied(), &condition).await?;
             for (candidate, position) in next.iter().zip(positions) {
                 if let Some(position) = position.filter(|position| self.take(*position, &locked)) {
-                    open.extend(candidate.queue().map(|queue| (queue.clone(), vec![position])));
+                    open.extend(
+                        candidate
+                            .queue()
+                            .map(|queue| OpenQueue { queue: queue.clone(), taken: vec![position] }),
+                    );
                 }
             }
         }
         Ok(open)
     }
 
-    /// Returns a row for each queue, with the position of its head.
-    async fn heads(&mut self, queues: impl Iterator<Item = &Queue>) -> Result<Vec<Row>, StoreError> {
-        let queues =
-            Vec::from_iter(queues.enumerate().map(|(n, queue)| format!("{n}, {}", list(queue.literals()))));
+    /// Returns the position of each queue's first event that is not in `except`.
+    async fn next_events(
+        &mut self,
+        queues: &[&Queue],
+        except: &[i64],
+    ) -> Result<Vec<Option<i64>>, StoreError> {
         if queues.is_empty() {
             return Ok(Vec::new());
         }
-        let head = first_events(&["q.kind", "q.aggregate", "q.name"].map(str::to_owned), "position", &[], 1);
-        self.run(&format!(
-            "WITH q (n, kind, aggregate, name) AS ({}) SELECT ({head}) FROM q ORDER BY n",
+        let queues: Vec<_> = queues
+            .iter()
+            .enumerate()
+            .map(|(n, queue)| format!("{n}, {}, {}", text(&queue.aggregate), text(&queue.destination)))
+            .collect();
+        let firsts = first_events("q.aggregate", "q.name", "position", except, 1).join(", ");
+        let sql = format!(
+            "WITH q (n, aggregate, name) AS ({}) SELECT {firsts} FROM q ORDER BY n",
             DIALECT.rows(queues)
-        ))
-        .await
+        );
+        let rows = self.run(&sql).await?;
+        Ok(rows.iter().map(|row| row.int(0).into_iter().chain(row.int(1)).min()).collect())
+    }
+
+    /// Returns the positions of each queue's next `share` events.
+    async fn following(
+        &mut self,
+        queues: &[OpenQueue],
+        share: usize,
+    ) -> Result<Vec<VecDeque<i64>>, StoreError> {
+        if share == 1 {
+            let taken: Vec<_> = queues.iter().flat_map(|open| &open.taken).copied().collect();
+            let queues: Vec<_> = queues.iter().map(|open| &open.queue).collect();
+            let next = self.next_events(&queues, &taken).await?;
+            return Ok(next.into_iter().map(|position| position.into_iter().collect()).collect());
+        }
+        // Both kinds are read in one statement. Otherwise a commit between two could let an event overtake one of the other kind.
+        let queries: Vec<_> = queues
+            .iter()
+            .enumerate()
+            .map(|(n, OpenQueue { queue, taken })| {
+                let columns = format!("{n}, position, sequence");
+                first_events(&text(&queue.aggregate), &text(&queue.destination), &columns, taken, share)
+                    .join(" UNION ALL ")
+            })
+            .collect();
+        let mut found = vec![Vec::new(); queues.len()];
+        for row in self.run(&queries.join("; ")).await? {
+            let number = row.int(0).and_then(|n| usize::try_from(n).ok());
+            if let Some((n, position)) = number.zip(row.int(1)) {
+                found[n].push(Queued { position, sequence: row.int(2) });
+            }
+        }
+        Ok(found.into_iter().map(|events| publish_order(events).into_iter().take(share).collect()).collect())
     }
 
     /// Takes the events behind the heads, one from each queue in turn. An event that cannot be locked ends its queue's share.
-    async fn take_following(&mut self, mut open: VecDeque<(Queue, Vec<i64>)>) -> Result<(), StoreError> {
+    async fn take_following(&mut self, mut open: VecDeque<OpenQueue>) -> Result<(), StoreError> {
+        // Most queues have only their head. One statement finds those, whereas a larger share needs one for each queue.
+        let mut is_first_round = true;
         while !open.is_empty() && self.remaining() > 0 {
-            let share = (self.remaining() / open.len()).max(1);
-            let mut queues = Vec::from_iter(open.drain(..self.remaining().min(open.len())));
-            let queries = queues.iter().enumerate().map(|(n, (queue, taken))| {
-                first_events(&queue.literals(), &format!("{n}, position"), taken, share)
-            });
-            let rows = self.run(&Vec::from_iter(queries).join("; ")).await?;
-            let mut following = vec![VecDeque::new(); queues.len()];
-            for (n, position) in
-                rows.iter().filter_map(|row| Some((usize::try_from(row.int(0)?).ok()?, row.int(1)?)))
-            {
-                following[n].push_back(position);
-            }
+            let share = if is_first_round { 1 } else { (self.remaining() / open.len()).max(1) };
+            is_first_round = false;
+            let mut queues: Vec<_> = open.drain(..self.remaining().min(open.len())).collect();
+            let mut following = self.following(&queues, share).await?;
             let locked = self.lock(following.iter().flatten().copied(), DUE).await?;
             for _ in 0..share {
                 let mut following_of = std::mem::take(&mut following).into_iter();
-                queues.retain_mut(|(_, taken)| {
+                queues.retain_mut(|OpenQueue { taken, .. }| {
                     let mut positions = following_of.next().unwrap_or_default();
                     let next = positions.pop_front().filter(|position| self.take(*position, &locked));
                     taken.extend(next);

@@ -46,15 +46,14 @@ impl WindowStore for PgOutbox {
             .bind(wanted.refused)
             .bind(window.size)
             .bind(window.min_queues)
-            .bind(installed.tables.unsequenced.as_str())
             .bind(aggregates)
             .bind(destinations)
             .bind(kinds)
             .bind(anchors)
             .bind(heads)
             .bind(verified)
-            .bind(may_search)
             .bind(horizons)
+            .bind(may_search)
             .persistent(self.inbox.options().named_statements);
         let rows = self.run_durably(CALL, query).await?;
         let row::Claim { found, heads } =

@@ -3,18 +3,29 @@
 use super::heads::{MAX_AGE, MIN_KEY};
 use crate::outbox_claim::BEFORE_ALL;
 
-/// The next events of the queue `q` after a key. A scheduled event without a sequence is not in its queue yet.
-const NEXT: &str = "CASE WHEN q.by_sequence THEN ARRAY(SELECT ctid FROM {events} WHERE {sequenced} AND {queue} \
-    AND sequence > {key} ORDER BY destination, sequence LIMIT {count}) \
-    ELSE ARRAY(SELECT ctid FROM {events} WHERE {unsequenced} AND {queue} AND position > {key} \
-    AND (claims > 0 OR next_attempt_at <= clock_timestamp()) ORDER BY destination, position LIMIT {count}) END";
+/// What follows FROM in a query for those events of the queue `q` that have a higher sequence.
+const SEQUENCED: &str =
+    "{events} WHERE {sequenced} AND {queue} AND sequence > {sequence} ORDER BY destination, sequence";
+
+/// Likewise for those without a sequence. One that was inserted with a later due time is not in its queue yet.
+const UNSEQUENCED: &str = "{events} WHERE {unsequenced} AND {queue} AND position > {position} \
+    AND (claims > 0 OR next_attempt_at <= clock_timestamp()) ORDER BY destination, position";
+
+/// The next event of the queue.
+const NEXT: &str = "(SELECT ctid FROM ((SELECT ctid, position FROM {by sequence} LIMIT 1) \
+    UNION ALL (SELECT ctid, position FROM {by position} LIMIT 1)) AS firsts ORDER BY position LIMIT 1)";
+
+/// The next ten events of the queue. An event with a sequence has its turn when it and all lower ones have been inserted.
+const FOLLOWING: &str = "ARRAY(SELECT ctid FROM ((SELECT ctid, sequence, \
+    max(position) OVER (ORDER BY destination, sequence ROWS UNBOUNDED PRECEDING) AS turn FROM {by sequence} LIMIT 10) \
+    UNION ALL (SELECT ctid, NULL, position FROM {by position} LIMIT 10)) AS merged ORDER BY turn, sequence LIMIT 10)";
 
 /// The other placeholders of the statement, each before those that it contains.
 ///
 /// Rows are reached by `ctid`, so no plan scans the whole table, however wrong its estimates. `IS TRUE` hides the rechecks from the
 /// planner: with the statistics of a drained outbox, it would take the index of due events for empty and read all of it.
 /// Likewise, ordering by a range of one destination rules out the unique index of sequences, which also holds published events.
-const PARTS: [(&str, &str); 11] = [
+const PARTS: [(&str, &str); 12] = [
     // Whether the last full lookup of `q` saw the event as due. Transaction ids in rows wrap around at 2^32.
     (
         "{was_due}",
@@ -25,20 +36,14 @@ const PARTS: [(&str, &str); 11] = [
         "FROM {events} WHERE {due} AND {filters} AND (next_attempt_at, position) \
          >= ((SELECT next_attempt_at FROM first_due), (SELECT position FROM first_due)) ORDER BY next_attempt_at, position",
     ),
-    // NULL for an event that is in no queue.
-    (
-        "{by_sequence}",
-        "CASE WHEN aggregate_id IS NULL OR $4 = (destination = ANY ($5::text[])) THEN NULL WHEN sequence IS NOT NULL THEN true \
-         WHEN attempts = 0 AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass($17) AND indisvalid) THEN false \
-         END AS by_sequence",
-    ),
+    ("{is_queued}", "aggregate_id IS NOT NULL AND $4 <> (destination = ANY ($5::text[])) AS is_queued"),
     ("{queue}", "aggregate_id = q.aggregate_id AND destination BETWEEN q.destination AND q.destination"),
     ("{sequenced}", "published_at IS NULL AND sequence IS NOT NULL"),
-    ("{unsequenced}", "outcome IS NULL AND sequence IS NULL AND aggregate_id IS NOT NULL AND attempts = 0"),
+    ("{unsequenced}", "published_at IS NULL AND coalesce(sequence, 0) = 0 AND aggregate_id IS NOT NULL"),
     ("{first}", "ORDER BY aggregate_id, destination LIMIT 1"),
     (
         "{locked}",
-        "ctid AS place, aggregate_id, destination, q.by_sequence, coalesce(sequence, position) AS key, {size} AS size",
+        "ctid AS place, aggregate_id, destination, coalesce(sequence, position) AS key, {size} AS size",
     ),
     // It does not read the payload.
     ("{size}", "coalesce(octet_length(payload), 0)"),
@@ -48,14 +53,25 @@ const PARTS: [(&str, &str); 11] = [
          OR destination = ANY ($12::text[])) AND ($14::bool IS NULL OR $14 = (attempts > 0))",
     ),
     ("{since}", "coalesce(now() - make_interval(secs => $8), '-infinity')"),
+    ("{before_all}", BEFORE_ALL),
 ];
 
+/// Completes a lookup with the sequence and the position after which it starts.
+fn lookup(sql: &str, sequence: &str, position: &str) -> String {
+    sql.replace("{by sequence}", &SEQUENCED.replace("{sequence}", sequence))
+        .replace("{by position}", &UNSEQUENCED.replace("{position}", position))
+}
+
 pub(super) fn template() -> String {
-    let next = |count, key| NEXT.replace("{count}", count).replace("{key}", key);
+    let from_anchor = lookup(
+        NEXT,
+        "CASE WHEN q.by_sequence THEN q.anchor - 1 ELSE {before_all} END",
+        "CASE WHEN q.by_sequence THEN {before_all} ELSE q.anchor - 1 END",
+    );
     let sql = include_str!("claim.sql")
-        .replace("{head}", &next("1", BEFORE_ALL))
-        .replace("{head from anchor}", &next("1", "q.anchor - 1"))
-        .replace("{next 10}", &next("10", "q.key"))
+        .replace("{head}", &lookup(NEXT, BEFORE_ALL, BEFORE_ALL))
+        .replace("{head from anchor}", &from_anchor)
+        .replace("{following}", &lookup(FOLLOWING, "q.last_sequence", "q.last_position"))
         .replace("{max_age}", &MAX_AGE.as_secs().to_string())
         .replace("{min_key}", &MIN_KEY.to_string());
     PARTS.iter().fold(sql, |sql, (name, part)| sql.replace(name, part))

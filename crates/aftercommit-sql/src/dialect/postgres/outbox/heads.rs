@@ -7,6 +7,8 @@
 //! A newer event needs a full lookup, and so does a head that has an expired lease, or was put back or republished. The anchor is
 //! the last head but one, because that has left the queue, so republishing everything since some time includes it. A full lookup also
 //! runs if the window has an event before the anchor, and after [`MAX_AGE`].
+//!
+//! An anchor is a sequence or a position. In a queue that has both kinds of event, the other kind always gets a full lookup.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -29,13 +31,15 @@ const MAX_QUEUES: usize = 2_000;
 const SEARCH_RATIO: u32 = 20;
 const FAST_SEARCH: Duration = Duration::from_millis(50);
 
-/// The aggregate, the destination, and whether the key is the sequence instead of the position.
-pub(super) type Queue = (String, String, bool);
+/// The aggregate and the destination.
+pub(super) type Queue = (String, String);
 
 /// A head that a claim has locked.
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub(super) key: i64,
+    /// Whether the key is the sequence instead of the position.
+    pub(super) by_sequence: bool,
     /// The database's time of the queue's last full lookup.
     pub(super) verified_at: OffsetDateTime,
     /// Every transaction with a lower id had ended then. A later commit may also have added an event before the anchor.
@@ -70,19 +74,17 @@ impl Heads {
             state.queues.iter().filter_map(|(queue, entry)| Some((queue, entry.anchor?, entry))),
         );
         anchored.sort_unstable_by_key(|(.., entry)| Reverse(entry.claimed_at));
-        let rows = anchored.into_iter().map(
-            |((aggregate, destination, by_sequence), anchor, Entry { head, .. })| {
-                (
-                    aggregate.clone(),
-                    destination.clone(),
-                    *by_sequence,
-                    anchor,
-                    head.key,
-                    head.verified_at,
-                    head.horizon,
-                )
-            },
-        );
+        let rows = anchored.into_iter().map(|((aggregate, destination), anchor, Entry { head, .. })| {
+            (
+                aggregate.clone(),
+                destination.clone(),
+                head.by_sequence,
+                anchor,
+                head.key,
+                head.verified_at,
+                head.horizon,
+            )
+        });
         rows.collect()
     }
 
@@ -90,10 +92,12 @@ impl Heads {
     pub(super) fn record(&self, heads: Vec<(Queue, Head)>, is_full: bool, now: Instant) {
         let queues = &mut self.0.lock().queues;
         for (queue, head) in heads {
-            let previous = queues.remove(&queue).map(|entry| entry.head.key);
+            let previous = queues.remove(&queue).map(|entry| entry.head);
             let may_add = is_full && queues.len() < MAX_QUEUES;
             if previous.is_some() || may_add {
-                let anchor = previous.filter(|key| *key < head.key);
+                let is_earlier =
+                    |previous: &Head| previous.by_sequence == head.by_sequence && previous.key < head.key;
+                let anchor = previous.filter(is_earlier).map(|previous| previous.key);
                 queues.insert(queue, Entry { anchor, head, claimed_at: now });
             }
         }
@@ -116,7 +120,10 @@ mod tests {
     use super::*;
 
     fn head(key: i64) -> Vec<(Queue, Head)> {
-        vec![(Queue::default(), Head { key, verified_at: OffsetDateTime::UNIX_EPOCH, horizon: 0 })]
+        vec![(
+            Queue::default(),
+            Head { key, by_sequence: true, verified_at: OffsetDateTime::UNIX_EPOCH, horizon: 0 },
+        )]
     }
 
     #[test]

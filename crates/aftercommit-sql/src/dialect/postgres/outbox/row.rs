@@ -29,8 +29,8 @@ pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
         if let Some(aggregate) = row.try_get("aggregate_id")? {
             let by_sequence = row.try_get::<i32, _>("attempts")? != 0;
             heads.push((
-                (aggregate, row.try_get("destination")?, by_sequence),
-                Head { key, verified_at: time, horizon: row.try_get("sequence")? },
+                (aggregate, row.try_get("destination")?),
+                Head { key, by_sequence, verified_at: time, horizon: row.try_get("sequence")? },
             ));
         } else {
             end = Some((time, key));

@@ -86,8 +86,7 @@ impl SqliteOutbox {
         }
         let is_behind = |event: &Claimed| {
             let aggregate = &event.message.aggregate_id;
-            event.sequence.is_some()
-                && read.iter().any(|(_, failed)| failed.message.aggregate_id == *aggregate)
+            aggregate.is_some() && read.iter().any(|(_, failed)| failed.message.aggregate_id == *aggregate)
         };
         let behind: Vec<_> = events.extract_if(.., |(_, event)| is_behind(event)).collect();
         let behind: Vec<_> = behind.into_iter().map(|(_, event)| Unsent::behind(event.id)).collect();

@@ -9,12 +9,19 @@ pub(super) const WINDOW_END: &str =
     "SELECT next_attempt_at, position FROM ({window} LIMIT 1 OFFSET ?14 - 1) WHERE ?15 IS NOT NULL";
 
 /// The placeholders of both statements, each before those that it contains.
-const PARTS: [(&str, &str); 10] = [
+const PARTS: [(&str, &str); 12] = [
+    // The position of the queue's next event. `min` would return NULL if either kind has none.
     (
         "{next}",
-        "CASE WHEN q.by_sequence THEN (SELECT position FROM {sequenced} AND {queue} AND sequence > q.key ORDER BY sequence LIMIT 1) \
-         ELSE (SELECT position FROM {unsequenced} AND {queue} AND position > q.key \
-         AND (claims > 0 OR next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now')) ORDER BY position LIMIT 1) END",
+        "nullif(min(coalesce((SELECT position FROM {sequenced} AND {queue} AND sequence > q.last_sequence \
+         ORDER BY sequence LIMIT 1), {after_all}), \
+         coalesce((SELECT position FROM {unsequenced} AND {queue} AND position > q.last_position \
+         AND (claims > 0 OR next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now')) ORDER BY position LIMIT 1), {after_all})), \
+         {after_all})",
+    ),
+    (
+        "{advance}",
+        "coalesce(sequence, q.last_sequence) AS last_sequence, iif(sequence IS NULL, position, q.last_position) AS last_position",
     ),
     // Two ranges, so that the index is entered at the cursor even if many events have its due time.
     (
@@ -24,7 +31,7 @@ const PARTS: [(&str, &str); 10] = [
     ),
     (
         "{due_events}",
-        "SELECT next_attempt_at, position, aggregate_id, destination, sequence, attempts FROM {events} WHERE {due} AND {filters}",
+        "SELECT next_attempt_at, position, aggregate_id, destination FROM {events} WHERE {due} AND {filters}",
     ),
     ("{queue}", "aggregate_id = q.aggregate_id AND destination = q.destination"),
     (
@@ -33,7 +40,8 @@ const PARTS: [(&str, &str); 10] = [
     ),
     (
         "{unsequenced}",
-        "{events} WHERE outcome IS NULL AND +sequence IS NULL AND aggregate_id IS NOT NULL AND attempts = 0",
+        "{events} INDEXED BY \"{prefix}outbox_append_order\" \
+         WHERE published_at IS NULL AND coalesce(sequence, 0) = 0 AND aggregate_id IS NOT NULL",
     ),
     ("{first}", "ORDER BY aggregate_id, destination LIMIT 1"),
     (
@@ -43,6 +51,7 @@ const PARTS: [(&str, &str); 10] = [
     ),
     ("{since}", "coalesce(strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?6 || ' seconds'), '')"),
     ("{before_all}", BEFORE_ALL),
+    ("{after_all}", "9223372036854775807"),
 ];
 
 pub(super) fn template(statement: &str) -> String {
