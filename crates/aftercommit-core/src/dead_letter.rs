@@ -37,7 +37,7 @@ pub struct Diagnostics {
     /// The id, if it is derived from the message's position. Written at every [`Detail`]: a copy without it would get
     /// another id, and could be applied as well as its original.
     pub position_id: Option<MessageId>,
-    /// The event type that the handler saw, for a message that has none of its own, such as a CloudEvent.
+    /// The event type that the handler saw. It may not be the message's own, as for a CloudEvent or after a converter.
     pub event_type: Option<String>,
     /// The key by which the consumer ordered the message. It is [recorded](ordering_key) unless it is the message's own.
     pub ordering_key: Option<Bytes>,
@@ -147,7 +147,7 @@ impl Diagnostics {
         headers.set(header::DESTINATION, readable(&destination, MAX_FIELD));
         let commands = (!message.commands.is_empty()).then(|| as_text(&message.commands));
         for (name, value) in [
-            (header::EVENT_TYPE, message.event_type.as_deref().or(self.event_type.as_deref())),
+            (header::EVENT_TYPE, self.event_type.as_deref().or(message.event_type.as_deref())),
             (header::AGGREGATE_ID, message.aggregate_id.as_deref()),
             (header::ROUTING_KEY, routing_key.as_deref()),
             (header::POSITION, position.as_deref()),

@@ -91,8 +91,8 @@ pub mod retention {
 /// The database interface of the inbox.
 pub mod store {
     pub use crate::store::{
-        BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, ClaimHeld, Counters, IntoInbox, NextClaim, PartlyApplied,
-        SharedState, WriteLockHeld,
+        BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, ClaimHeld, Counters, InboxRecord, IntoInbox, NextClaim,
+        PartlyApplied, SharedState, WriteLockHeld,
     };
 }
 

@@ -1,4 +1,4 @@
-//! A job, the deliveries of one message id in a batch, and its verdict.
+//! A job, the deliveries of one message in a batch, and its verdict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::early::event::Early;
 use crate::environment;
 use crate::failures::stored_rows;
 use crate::handler::Handled;
-use crate::store::Failures;
+use crate::store::{Failures, InboxRecord};
 
-/// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
+/// All deliveries of one id and event type in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) id: MessageId,
@@ -89,6 +89,11 @@ impl Job {
             conversion_error: None,
             admission: None,
         }
+    }
+
+    /// The inbox record that its claim writes.
+    pub(crate) fn record(&self) -> InboxRecord {
+        InboxRecord::new(self.id.clone(), self.message.event_type.as_deref())
     }
 
     /// The error that a retry copy carries.
@@ -192,7 +197,7 @@ pub(crate) enum Recorded {
 /// A batch whose ids are resolved and not yet claimed.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedBatch {
-    /// One job per distinct id.
+    /// One job per distinct id and event type.
     pub(crate) jobs: Vec<Job>,
     /// The ids that are registered as in flight.
     pub(crate) ids: Vec<MessageId>,

@@ -17,6 +17,7 @@ mod plan;
 mod prepare;
 mod quiet;
 mod rebuilt;
+mod reused_id;
 pub(crate) mod rows;
 pub(crate) mod sessions;
 mod settle;

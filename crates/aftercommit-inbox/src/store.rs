@@ -2,6 +2,7 @@
 
 pub(crate) mod erased;
 mod into_inbox;
+pub(crate) mod record;
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -16,14 +17,15 @@ use parking_lot::Mutex;
 use time::OffsetDateTime;
 
 pub use self::into_inbox::IntoInbox;
+pub use self::record::InboxRecord;
 use crate::control::ConsumerControl;
 use crate::dead_letters::stored::FailureAdmin;
 pub use crate::failures::record::Failures;
 use crate::failures::{FailureSession, FailureStore};
 use crate::retention::RetentionStore;
 
-/// Returns the id of the message that a session handles next, if one is waiting. See [`Session::commit_and_claim`].
-pub type NextClaim<'a> = dyn FnMut() -> Option<MessageId> + Send + 'a;
+/// Returns the record of the message that a session handles next, if one is waiting. See [`Session::commit_and_claim`].
+pub type NextClaim<'a> = dyn FnMut() -> Option<InboxRecord> + Send + 'a;
 
 /// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
@@ -176,7 +178,7 @@ pub trait InboxStore: RetentionStore {
 /// [`connection`](Self::connection), possibly each inside [`savepoint`](Self::savepoint) …
 /// [`release`](Self::release) or [`rollback_to`](Self::rollback_to) → [`prove`](Self::prove) →
 /// [`commit`](Self::commit); or [`rollback`](Self::rollback) at any point after `begin`.
-/// The consumer uses the combined calls [`begin_and_claim`](Self::begin_and_claim) and
+/// The consumer uses the combined calls [`begin_and_claim_records`](Self::begin_and_claim_records) and
 /// [`prove_and_commit`](Self::prove_and_commit).
 /// The counter methods are called only outside a transaction, and each commits by itself.
 ///
@@ -209,18 +211,43 @@ pub trait Session: Send {
     /// handler has committed, see [`PartlyApplied`].
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError>;
 
-    /// [`begin`](Self::begin) and [`claim`](Self::claim), for a transaction in which handlers will run.
+    /// [`begin`](Self::begin) and [`claim`](Self::claim), for a transaction in which handlers will run. Each new claim gets
+    /// its record's event type. A duplicate keeps the type that it has.
     ///
     /// With several ids, an implementation should refuse a handler's own COMMIT, which would store the claims of
     /// unhandled messages, and limit handlers' lock waits to [`BATCH_LOCK_TIMEOUT`].
     ///
     /// # Errors
     /// Those of the two calls. A store with row locks should wait only for [`CLAIM_LOCK_TIMEOUT`], and then fail with [`ClaimHeld`].
+    async fn begin_and_claim_records(
+        &mut self,
+        consumer: &ConsumerName,
+        records: &[InboxRecord],
+    ) -> Result<Vec<bool>, StoreError>;
+
+    /// [`begin_and_claim_records`](Self::begin_and_claim_records) for records without a type.
+    ///
+    /// # Errors
+    /// Those of that call.
     async fn begin_and_claim(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError>;
+    ) -> Result<Vec<bool>, StoreError> {
+        let records: Vec<InboxRecord> = ids.iter().map(|&id| id.clone().into()).collect();
+        self.begin_and_claim_records(consumer, &records).await
+    }
+
+    /// Returns the inbox records of those `ids` (distinct) that have one, in any order. It is called outside a transaction, or
+    /// between a claim and the first handler. Unlike [`has_records`](Self::has_records), it does not wait until they are durable.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn read_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<InboxRecord>, StoreError>;
 
     /// Names the message whose handler runs next, unless one call handles several. A store that cannot refuse a handler's COMMIT
     /// then knows which messages it has affected.
@@ -289,8 +316,9 @@ pub trait Session: Send {
 
     /// [`prove_and_commit`](Self::prove_and_commit) that may also begin the next transaction and claim one id, in the same round trip.
     ///
-    /// A store that can do so calls `next` for that id, at most once. It returns `true` if it has claimed it. The caller then either
-    /// calls [`begin_and_claim`](Self::begin_and_claim) for that id alone, which needs no round trip, or [`rollback`](Self::rollback).
+    /// A store that can do so calls `next` for its record, at most once. It returns `true` if it has claimed it. The caller then either
+    /// calls [`begin_and_claim_records`](Self::begin_and_claim_records) for that record alone, which needs no round trip, or
+    /// [`rollback`](Self::rollback).
     ///
     /// # Errors
     /// Those of `prove_and_commit`. The claim waits as briefly as in `begin_and_claim`, and its failure is not an error.

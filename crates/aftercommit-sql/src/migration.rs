@@ -42,7 +42,7 @@ pub(crate) struct Migration {
     pub(crate) alterations: &'static [Alteration],
 }
 
-/// The [`Migration`] of a dialect.
+/// The [`Migration`] of a dialect. Each entry of `alter` is an [`Alteration`]: its table, its file in `0004`, and its column.
 macro_rules! migration {
     ($dialect:literal) => {
         $crate::migration::migration!($dialect:
@@ -59,11 +59,18 @@ macro_rules! migration {
                 4 "relays" "additive/outbox_relays", 4 "discards" "additive/inbox_discards",
                 4 "deployments" "additive/inbox_deployments", 4 "rebuilds" "additive/inbox_rebuilds"
             ]
-            alter ["failures" "awaits", "losses" "kind", "instances" "conditions"])
+            alter [
+                "failures" "inbox_failures" "awaits",
+                "losses" "inbox_losses" "kind",
+                "instances" "inbox_instances" "conditions",
+                "leases" "inbox_leases" "has_bare_key",
+                "archive" "inbox_archive" "event_type",
+                "messages" "inbox_messages" "event_type",
+            ])
     };
     ($dialect:literal:
         create [$($version:literal $created:literal $file:literal),+]
-        alter [$($altered:literal $column:literal),+]
+        alter [$($altered:literal $alteration:literal $column:literal,)+]
     ) => {
         $crate::migration::Migration {
             creations: &[$($crate::migration::Creation {
@@ -74,7 +81,7 @@ macro_rules! migration {
             alterations: &[$($crate::migration::Alteration {
                 table: concat!("{", $altered, "}"),
                 column: $column,
-                sql: include_str!(concat!("../../../migrations/", $dialect, "/0004/inbox_", $altered, ".sql")),
+                sql: include_str!(concat!("../../../migrations/", $dialect, "/0004/", $alteration, ".sql")),
             }),+],
         }
     };

@@ -41,8 +41,8 @@ pub(crate) fn mark_pruned(records: &str) -> String {
 /// `records` must end with a WHERE clause, which SQLite needs to parse the conflict clause.
 pub(crate) fn archive(records: &str) -> String {
     format!(
-        "INSERT INTO {{archive}} (consumer_name, message_id, processed_at) \
-         SELECT consumer_name, message_id, processed_at FROM {records} ON CONFLICT DO NOTHING"
+        "INSERT INTO {{archive}} (consumer_name, message_id, processed_at, event_type) \
+         SELECT consumer_name, message_id, processed_at, event_type FROM {records} ON CONFLICT DO NOTHING"
     )
 }
 

@@ -1,6 +1,7 @@
 //! Session state, savepoint checks and rollbacks that the dialects share.
 
 use aftercommit_core::{Fault, MessageId, StoreError};
+use aftercommit_inbox::driver::store::InboxRecord;
 use sqlx::{Database, Executor};
 use sqlx_core::transaction::TransactionManager;
 
@@ -110,6 +111,15 @@ where
     roll_back_to::<DB>(conn, IN_TRANSACTION).await?;
     // sqlx leaves the savepoint itself defined; later ones would nest in it.
     conn.execute(sqlx::raw_sql("RELEASE SAVEPOINT _sqlx_savepoint_1")).await.map(drop)
+}
+
+pub(crate) fn ids_of(records: &[InboxRecord]) -> Vec<&MessageId> {
+    records.iter().map(|record| &record.id).collect()
+}
+
+/// The records of ids that are claimed without a type.
+pub(crate) fn untyped(ids: &[&MessageId]) -> Vec<InboxRecord> {
+    ids.iter().map(|&id| id.clone().into()).collect()
 }
 
 /// Returns, for each of the sorted `ids`, whether the database inserted it. Callers must not repeat an id; if one does,

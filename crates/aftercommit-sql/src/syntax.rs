@@ -108,10 +108,13 @@ impl Dialect {
         format!("consumer_name = {} AND message_id IN ({ids})", (self.text)(consumer.as_str()))
     }
 
-    /// Selects the ids of those messages that have an inbox record.
+    /// Selects the id and the recorded event type of those messages that have an inbox record.
     pub(crate) fn select_recorded(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
         let messages = self.of_messages(consumer, ids);
-        format!("SELECT message_id FROM {{messages}} WHERE {messages} AND {} IS NOT NULL", self.record())
+        format!(
+            "SELECT message_id, event_type FROM {{messages}} WHERE {messages} AND {} IS NOT NULL",
+            self.record()
+        )
     }
 
     /// Deletes these messages' rows from one of those tables. Further conditions may follow, each after AND.

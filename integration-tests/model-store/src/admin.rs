@@ -18,7 +18,8 @@ type Listed<'a> = (&'a MessageKey, State, Option<OffsetDateTime>);
 
 /// One item for each inbox record, unfinished message and archived record.
 fn states(db: &Engine) -> Vec<Listed<'_>> {
-    let mut all = Vec::from_iter(db.records.iter().map(|(key, at)| (key, State::Done, Some(*at))));
+    let mut all =
+        Vec::from_iter(db.records.iter().map(|(key, row)| (key, State::Done, Some(row.processed_at))));
     for (key, lease) in db.leases.iter().filter(|(key, _)| !db.records.contains(key)) {
         let state = if lease.is_live(db.now()) { State::Processing } else { State::Unfinished };
         all.push((key, state, Some(lease.acquired_at)));

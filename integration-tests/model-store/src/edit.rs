@@ -8,6 +8,7 @@ use aftercommit_inbox::dead_letters::State;
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::failures::table;
+use crate::rows::RecordRow;
 use crate::store::ModelStore;
 
 /// A change that no method of a store makes.
@@ -67,9 +68,10 @@ fn apply(db: &mut Engine, edit: &Edit) -> Executed {
             db.keys.delete_where(|_, _| true)?;
             table::delete_where(db, |_| true)
         }
-        Edit::InsertRecords(ref consumer, ref ids) => {
-            ids.iter().try_for_each(|id| db.records.put(&(consumer.clone(), id.clone()), now))
-        }
+        Edit::InsertRecords(ref consumer, ref ids) => ids.iter().try_for_each(|id| {
+            let row = RecordRow { processed_at: now, record: id.clone().into() };
+            db.records.put(&(consumer.clone(), id.clone()), row)
+        }),
         Edit::Age(time) => age(db, time),
         Edit::AgeActivity(time) => {
             let rows = Vec::from_iter(db.activity.iter().map(|(key, row)| (key.clone(), row.clone())));
@@ -106,7 +108,7 @@ fn apply(db: &mut Engine, edit: &Edit) -> Executed {
 fn age(db: &mut Engine, time: Duration) -> Executed {
     let shift = |at: &mut Option<time::OffsetDateTime>| *at = at.map(|at| at - time);
     db.instances.update_all(|row| shift(&mut row.seen_at))?;
-    db.records.update_all(|at| *at -= time)?;
+    db.records.update_all(|row| row.processed_at -= time)?;
     db.attempts
         .update_all(|row| [&mut row.first_failed_at, &mut row.last_failed_at].into_iter().for_each(shift))?;
     db.leases.update_all(|row| {

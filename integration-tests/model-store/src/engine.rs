@@ -14,7 +14,9 @@ use time::OffsetDateTime;
 
 use crate::ClientId;
 use crate::error::{ConnectionId, Error, Executed};
-use crate::rows::{AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RetentionRow, SourceKey, SourceRow};
+use crate::rows::{
+    AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RecordRow, RetentionRow, SourceKey, SourceRow,
+};
 use crate::table::{Execution, Table, Transactional};
 
 /// A committed change, or a lost write. A stored message without an id has an empty `id`.
@@ -112,7 +114,7 @@ pub(crate) struct Transaction {
 
 #[derive(Default)]
 pub(crate) struct Engine {
-    pub(crate) records: Table<MessageKey, OffsetDateTime>,
+    pub(crate) records: Table<MessageKey, RecordRow>,
     pub(crate) archive: Table<(MessageKey, OffsetDateTime), ()>,
     pub(crate) attempts: Table<MessageKey, AttemptRow>,
     pub(crate) leases: Table<MessageKey, LeaseRow>,
@@ -152,6 +154,11 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
+    /// Whether the inbox has the record of a message with this key and event type.
+    pub(crate) fn has_record(&self, key: &MessageKey, event_type: Option<&str>) -> bool {
+        self.records.get(key).is_some_and(|row| row.record.matches(event_type))
+    }
+
     fn each_table(&mut self, mut visit: impl FnMut(&mut dyn Transactional)) {
         visit(&mut self.records);
         visit(&mut self.archive);

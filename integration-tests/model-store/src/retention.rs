@@ -19,13 +19,16 @@ const BATCH: usize = 1000;
 fn expired_records(db: &Engine, prune: &Prune) -> Vec<MessageKey> {
     let waiting = db.failures.iter().filter(|(_, row)| row.is_waiting());
     let needed = BTreeSet::from_iter(waiting.filter_map(|(_, row)| row.message_key()));
-    db.records.keys_where(|key, at| *at < prune.before && key.0 == prune.consumer && !needed.contains(key))
+    db.records.keys_where(|key, row| {
+        row.processed_at < prune.before && key.0 == prune.consumer && !needed.contains(key)
+    })
 }
 
 fn delete_records(db: &mut Engine, prune: &Prune, expired: &[MessageKey]) -> Executed<usize> {
     let (mut count, mut newest) = (0, None);
     for key in expired.iter().take(BATCH) {
-        let Some(at) = db.records.delete_if(key, |at| *at < prune.before)? else { continue };
+        let Some(row) = db.records.delete_if(key, |row| row.processed_at < prune.before)? else { continue };
+        let at = row.processed_at;
         (count, newest) = (count + 1, newest.max(Some(at)));
         db.leases.delete(key)?;
         if prune.archive {

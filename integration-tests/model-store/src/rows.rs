@@ -7,6 +7,7 @@ use aftercommit_core::{ConsumerName, FailureClass, MessageId};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{KeyId, Scope, Trigger};
+use aftercommit_inbox::driver::store::InboxRecord;
 use bytes::Bytes;
 use time::OffsetDateTime;
 
@@ -14,6 +15,12 @@ pub(crate) type MessageKey = (ConsumerName, MessageId);
 
 pub(crate) fn message_keys(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<MessageKey> {
     ids.iter().map(|&id| (consumer.clone(), id.clone())).collect()
+}
+
+#[derive(Clone)]
+pub(crate) struct RecordRow {
+    pub(crate) processed_at: OffsetDateTime,
+    pub(crate) record: InboxRecord,
 }
 
 #[derive(Clone, Default)]

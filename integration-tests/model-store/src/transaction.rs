@@ -3,7 +3,9 @@
 use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, Counters, NextClaim};
+use aftercommit_inbox::driver::store::{
+    BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, Counters, InboxRecord, NextClaim,
+};
 use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
@@ -11,22 +13,36 @@ use crate::connection::Connection;
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::{Error, Executed, claim_error};
-use crate::rows::{MessageKey, message_keys};
+use crate::rows::{MessageKey, RecordRow, message_keys};
 use crate::session::{Call, ModelSession, Phase};
+
+struct Claim {
+    key: MessageKey,
+    record: InboxRecord,
+}
+
+impl Claim {
+    fn new(consumer: &ConsumerName, record: InboxRecord) -> Self {
+        Self { key: (consumer.clone(), record.id.clone()), record }
+    }
+}
 
 const IN_TRANSACTION: &[Phase] = &[Phase::Open, Phase::Proved];
 const ROLLBACK: Call = Call::new("rollback", &[Phase::Open, Phase::Proved, Phase::Failed], Phase::Idle);
 
-fn insert_claims(db: &mut Engine, keys: &[MessageKey]) -> Executed<Vec<bool>> {
+fn insert_claims(db: &mut Engine, claims: &[Claim]) -> Executed<Vec<bool>> {
     let began_at = db.begin();
     db.transaction.is_marked = true;
-    keys.iter().map(|key| db.records.insert(key, began_at)).collect()
+    let insert = |claim: &Claim| {
+        db.records.insert(&claim.key, RecordRow { processed_at: began_at, record: claim.record.clone() })
+    };
+    claims.iter().map(insert).collect()
 }
 
-fn begin_and_claim(db: &mut Engine, keys: &[MessageKey]) -> Executed<Vec<bool>> {
+fn begin_and_claim(db: &mut Engine, claims: &[Claim]) -> Executed<Vec<bool>> {
     db.transaction.lock_timeout = Some(CLAIM_LOCK_TIMEOUT);
-    let claimed = insert_claims(db, keys)?;
-    db.transaction.lock_timeout = (keys.len() > 1).then_some(BATCH_LOCK_TIMEOUT);
+    let claimed = insert_claims(db, claims)?;
+    db.transaction.lock_timeout = (claims.len() > 1).then_some(BATCH_LOCK_TIMEOUT);
     Ok(claimed)
 }
 
@@ -37,14 +53,10 @@ fn prove(db: &Engine, keys: &[MessageKey], claims: usize) -> Executed {
 }
 
 impl ModelSession {
-    async fn begin_with(
-        &mut self,
-        name: &'static str,
-        keys: Vec<MessageKey>,
-    ) -> Result<Vec<bool>, StoreError> {
-        let is_batch = keys.len() > 1;
+    async fn begin_with(&mut self, name: &'static str, claims: Vec<Claim>) -> Result<Vec<bool>, StoreError> {
+        let is_batch = claims.len() > 1;
         let claimed =
-            self.call(Call::new(name, &[Phase::Idle], Phase::Open), move |db| begin_and_claim(db, &keys));
+            self.call(Call::new(name, &[Phase::Idle], Phase::Open), move |db| begin_and_claim(db, &claims));
         let claimed = claimed.await.map_err(claim_error)?;
         self.claims = claimed.iter().filter(|is_new| **is_new).count();
         (self.connection.is_in_batch, self.connection.has_handler_committed) = (is_batch, false);
@@ -61,21 +73,41 @@ impl Session for ModelSession {
     }
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
-        let keys = message_keys(consumer, ids);
-        let claim = move |db: &mut Engine| db.expect_intact().and_then(|()| insert_claims(db, &keys));
+        let claims: Vec<Claim> = ids.iter().map(|&id| Claim::new(consumer, id.clone().into())).collect();
+        let claim = move |db: &mut Engine| db.expect_intact().and_then(|()| insert_claims(db, &claims));
         let claimed = self.call(Call::in_transaction("claim"), claim).await?;
         self.claims += claimed.iter().filter(|is_new| **is_new).count();
         Ok(claimed)
     }
 
-    async fn begin_and_claim(
+    async fn begin_and_claim_records(
+        &mut self,
+        consumer: &ConsumerName,
+        records: &[InboxRecord],
+    ) -> Result<Vec<bool>, StoreError> {
+        if let Some((id, is_new)) = self.claimed_ahead.take()
+            && matches!(records, [record] if record.id == id)
+        {
+            return Ok(vec![is_new]);
+        }
+        let claims = records.iter().map(|record| Claim::new(consumer, record.clone())).collect();
+        self.begin_with("claim", claims).await
+    }
+
+    async fn read_records(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-    ) -> Result<Vec<bool>, StoreError> {
-        match self.claimed_ahead.take() {
-            Some((id, is_new)) if ids == [&id] => Ok(vec![is_new]),
-            _ => self.begin_with("claim", message_keys(consumer, ids)).await,
+    ) -> Result<Vec<InboxRecord>, StoreError> {
+        const CALL: &str = "reading inbox records";
+        let keys = message_keys(consumer, ids);
+        let read = move |db: &Engine| -> Vec<InboxRecord> {
+            keys.iter().filter_map(|key| db.records.get(key)).map(|row| row.record.clone()).collect()
+        };
+        if self.phase == Phase::Open {
+            self.call(Call::in_transaction(CALL), move |db| Ok(read(db))).await
+        } else {
+            self.read(CALL, read).await
         }
     }
 
@@ -149,7 +181,7 @@ impl Session for ModelSession {
         next: &mut NextClaim<'_>,
     ) -> Result<bool, StoreError> {
         let next = if self.connection.is_in_batch { None } else { next() };
-        let ahead = next.clone().map(|id| [(consumer.clone(), id)]);
+        let ahead = next.clone().map(|record| [Claim::new(consumer, record)]);
         let (mut uncommitted, claims) = (Some(message_keys(consumer, ids)), self.claims);
         // The client learns of the commit only when the claim has stopped waiting.
         let response =
@@ -158,10 +190,10 @@ impl Session for ModelSession {
                     prove(db, &keys, claims)?;
                     db.commit();
                 }
-                ahead.as_ref().map_or(Ok(false), |key| Ok(begin_and_claim(db, key)? == [true]))
+                ahead.as_ref().map_or(Ok(false), |claim| Ok(begin_and_claim(db, claim)? == [true]))
             });
         match (response.await, next) {
-            (Ok(is_new), Some(id)) => {
+            (Ok(is_new), Some(InboxRecord { id, .. })) => {
                 (self.phase, self.claims, self.claimed_ahead) =
                     (Phase::Open, is_new.into(), Some((id, is_new)));
                 Ok(true)

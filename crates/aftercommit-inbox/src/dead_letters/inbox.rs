@@ -1,6 +1,6 @@
 //! The inbox queries that a replay needs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use super::{DeadLetter, Objection, objection};
 use crate::dead_letters::stored::retry_conflicts;
 use crate::store::erased::AnyStore;
+use crate::store::record::durable_records;
 
 /// The inbox of one consumer.
 #[derive(Clone)]
@@ -27,13 +28,15 @@ impl Inbox {
         let Some(ids) = ids(dead_letters) else { return Ok(vec![None; dead_letters.len()]) };
         let found = retry_conflicts(|| async {
             let mut session = self.store.open().await?;
-            session.has_records(&self.consumer, &ids).await.inspect_err(|_| session.discard())
+            durable_records(&mut *session, &self.consumer, &ids).await.inspect_err(|_| session.discard())
         });
-        let found = found.await?;
+        let records = found.await?;
+        let by_id: HashMap<_, _> = records.iter().map(|record| (&record.id, record)).collect();
         let pruned = self.store.pruned_through(&self.consumer).await?;
         let objections = dead_letters.iter().map(|dead_letter| {
-            let index = ids.binary_search(&dead_letter.message_id.as_ref()?).ok()?;
-            objection::of_inbox(dead_letter, found[index], retention, pruned)
+            let record = by_id.get(dead_letter.message_id.as_ref()?);
+            let has_record = record.is_some_and(|record| record.matches(dead_letter.event_type.as_deref()));
+            objection::of_inbox(dead_letter, has_record, retention, pruned)
         });
         Ok(objections.collect())
     }

@@ -12,6 +12,7 @@ use time::OffsetDateTime;
 
 use super::trigger::Trigger;
 use crate::environment;
+use crate::store::record::stored_type;
 
 /// The subscription that rows belong to, and the order that it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,21 +146,38 @@ pub struct Record {
 }
 
 impl Record {
-    /// Creates a record. Messages without an id never share a row, nor do different bodies under one id.
+    /// Creates a record. Messages without an id never share a row, nor do different bodies or event types under one id.
     #[must_use]
     pub fn new(scope: &Scope, message: Arc<Message>, id: Option<MessageId>) -> Self {
+        let event_type = message.event_type.clone();
+        Self::with_type(scope, message, id, event_type)
+    }
+
+    /// [`new`](Self::new) for a message whose handler sees `event_type`, which need not be the message's own.
+    #[must_use]
+    pub fn with_type(
+        scope: &Scope,
+        message: Arc<Message>,
+        id: Option<MessageId>,
+        event_type: Option<String>,
+    ) -> Self {
         let key = message.key.as_deref();
-        let own = id.as_ref().map_or_else(
-            || KeyId(environment::new_uuid().as_u128()),
-            |id| scope.digest("message", &[Some(id.as_str().as_bytes()), key, message.body.as_deref()]),
-        );
+        let own = match &id {
+            Some(id) => {
+                let stored = event_type.as_deref().map(stored_type);
+                let mut parts = vec![Some(id.as_str().as_bytes()), key, message.body.as_deref()];
+                parts.extend(stored.as_deref().map(|text| Some(text.as_bytes())));
+                scope.digest("message", &parts)
+            }
+            None => KeyId(environment::new_uuid().as_u128()),
+        };
         Self {
             fingerprint: own.to_string(),
             ordering_key: message.key.clone(),
             key_id: key.map_or(own, |key| scope.key_id(key)),
             partition: 0,
             message_id: id,
-            event_type: message.event_type.clone(),
+            event_type,
             message,
         }
     }

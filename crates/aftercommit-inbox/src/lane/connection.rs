@@ -161,8 +161,9 @@ impl Connection {
         let mut next = || {
             let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
             let keeps_session = !is_expired && !sessions.is_contended();
-            next_id = if keeps_session { next() } else { None };
-            next_id.clone()
+            let record = if keeps_session { next() } else { None };
+            next_id = record.as_ref().map(|record| record.id.clone());
+            record
         };
         let (ended, kept) = transaction.run(session, jobs, &mut next).await;
         self.session = kept;

@@ -177,7 +177,8 @@ impl Lane {
         match self.record_start(&key).await {
             None => self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
             Some(0) if job.generated_key.is_none() => {
-                self.settle_jobs(vec![(job, Verdict::Duplicate)]).await;
+                let verdict = self.verdict_of_recorded(&job).await;
+                self.settle_jobs(vec![(job, verdict)]).await;
                 self.forget_starts(&[key]).await;
             }
             Some(starts) if starts > self.context.policy.retry.starts() => {

@@ -148,7 +148,7 @@ impl Lane {
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
             self.next = if is_wanted { begin_ahead(self.index, context) } else { None };
-            self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(|job| job.id.clone())
+            self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(Job::record)
         };
         let ended = self.connection.transact(handler, jobs, &mut next).await?;
         // The current message has to run again first.

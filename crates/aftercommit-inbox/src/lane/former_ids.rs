@@ -7,6 +7,8 @@ use aftercommit_core::{ConsumerName, IdSource, MessageId};
 use crate::job::{Job, Verdict};
 use crate::lane::Lane;
 use crate::lane::identify::resolve;
+use crate::store::InboxRecord;
+use crate::store::record::durable_records;
 
 impl Lane {
     /// Settles those jobs as duplicates, and returns the others. Former ids are not claimed, because different messages may
@@ -46,13 +48,16 @@ impl Lane {
         let arguments = (&consumer, &ids);
         let recorded = self
             .connection
-            .call(&arguments, |session, _, (consumer, ids)| session.has_records(consumer, ids))
+            .call(&arguments, |session, _, (consumer, ids)| Box::pin(durable_records(session, consumer, ids)))
             .await;
         let mut decided = Vec::new();
         let mut new = Vec::new();
         for (job, former) in jobs.into_iter().zip(&former) {
-            let mut indexes = former.iter().filter_map(|id| ids.binary_search(&id).ok());
-            match recorded.as_ref().map(|recorded| indexes.any(|index| recorded.get(index) == Some(&true))) {
+            // The record of another type is that of another message, as when the id has changed because they shared it.
+            let is_own = |record: &InboxRecord| {
+                former.contains(&record.id) && record.matches(job.message.event_type.as_deref())
+            };
+            match recorded.as_ref().map(|records| records.iter().any(is_own)) {
                 Some(false) => new.push(job),
                 Some(true) => decided.push((job, Verdict::Duplicate)),
                 None => decided.push((job, Verdict::Stopped)),

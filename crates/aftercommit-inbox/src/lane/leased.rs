@@ -16,6 +16,7 @@ use crate::failures::stored_rows;
 use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict, unrecorded};
+use crate::lane::reused_id::ReusedId;
 use crate::lane::verified::is_unverified;
 use crate::lane::{Lane, MAX_OUTAGE_RECHECK};
 use crate::lease::group::{Group, Reply};
@@ -53,6 +54,10 @@ impl Lane {
                 Err(Verdict::InFlight(delay)) if self.outage.is_some() && Instant::now() < waits_until => {
                     self.back_off(std::slice::from_ref(&job), delay).await;
                     self.rerun = Some(job);
+                }
+                Err(Verdict::Duplicate) => {
+                    let verdict = self.verdict_of_recorded(&job).await;
+                    self.settle_jobs(vec![(job, verdict)]).await;
                 }
                 Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
             }
@@ -267,6 +272,12 @@ impl Lane {
         let context = &*self.context;
         let backoff = match verdict {
             Verdict::Busy | Verdict::InFlight(_) => outage_backoff(0),
+            // The lease was taken over by a message of another type, which has completed.
+            Verdict::Failed(failed) if failed.is_caused_by::<ReusedId>() => {
+                context.completions.finish(&mut held.stalled, false);
+                failed.error = format!("{}; {CALL_SUCCEEDED}", failed.error);
+                return None;
+            }
             Verdict::Failed(failed) if !failed.broke_transaction && !failed.is_caused_by::<NotHeld>() => {
                 let Some(backoff) = context.completions.after_failure(&mut held.stalled, failed) else {
                     context.completions.finish(&mut held.stalled, false);

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use aftercommit_core::driver::chain;
+use foldhash::{HashSet, HashSetExt as _};
 
 use crate::job::{Failed, Job, Verdict};
 use crate::store::StoreError;
@@ -56,11 +57,14 @@ impl BatchPlan {
         Self { todo, done: Vec::new() }
     }
 
-    /// Returns the next group, of at most `limit` jobs. Lost jobs are not run: the broker redelivers them, perhaps to
+    /// Returns the next group, of at most `limit` jobs with distinct ids. Lost jobs are not run: the broker redelivers them, perhaps to
     /// an instance that would wait for this claim.
     pub(crate) fn next(&mut self, limit: usize) -> Option<Group> {
         while let Some(mut group) = self.todo.pop_front() {
             self.postpone(&mut group, limit);
+            if let Some(index) = first_repeated_id(&group.jobs) {
+                self.postpone(&mut group, index);
+            }
             let lost = group.jobs.extract_if(.., |job| job.is_lost() && !job.has_effect);
             self.done.extend(lost.map(|job| (job, Verdict::Stopped)));
             if !group.jobs.is_empty() {
@@ -184,6 +188,15 @@ impl BatchPlan {
             self.postpone(&mut group, from);
         }
     }
+}
+
+/// Jobs share an id if their event types differ. A transaction can claim it only once.
+fn first_repeated_id(jobs: &[Job]) -> Option<usize> {
+    if jobs.len() < 2 {
+        return None;
+    }
+    let mut ids = HashSet::with_capacity(jobs.len());
+    jobs.iter().position(|job| !ids.insert(&job.id))
 }
 
 #[cfg(test)]

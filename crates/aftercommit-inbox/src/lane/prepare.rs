@@ -1,4 +1,4 @@
-//! Groups a batch's deliveries into jobs, one per message id.
+//! Groups a batch's deliveries into jobs, one per message id and event type.
 
 use aftercommit_core::{Delivery, MessageId, Redelivered};
 use foldhash::{HashMap, HashMapExt as _};
@@ -19,7 +19,7 @@ pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<PreparedBatc
     Some(begin(vec![delivery], context))
 }
 
-/// Resolves the ids of a batch, merges deliveries of the same id into one job, and registers the ids.
+/// Resolves the ids of a batch, merges deliveries of the same id and type into one job, and registers the ids.
 pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> PreparedBatch {
     let Context { settings, consumer, dispatch, .. } = context;
     let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
@@ -38,12 +38,13 @@ pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> PreparedBat
                 continue;
             }
         };
-        let index = *known.entry(id.clone()).or_insert(batch.jobs.len());
-        if let Some(job) = batch.jobs.get_mut(index) {
+        let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
+        let first = *known.entry(id.clone()).or_insert(batch.jobs.len());
+        let is_copy = |job: &&mut Job| job.id == id && job.message.event_type == message.event_type;
+        if let Some(job) = batch.jobs.iter_mut().skip(first).find(is_copy) {
             job.deliveries.push(delivery);
             continue;
         }
-        let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
         let conversion_error = ambiguity(&delivery).map(str::to_owned).or(converted.error);
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job { generated_key, conversion_error, ..Job::new(id, message, delivery) });

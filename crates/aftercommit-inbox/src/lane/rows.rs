@@ -8,7 +8,7 @@ use aftercommit_core::{Delivery, FailureClass, Fault, MessageId};
 use tokio::time::Instant;
 
 use crate::batch_members::ambiguity;
-use crate::convert::convert;
+use crate::convert::{convert, restore_fields};
 use crate::decide::{Reason, State};
 use crate::failures::{
     Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows,
@@ -16,7 +16,6 @@ use crate::failures::{
 use crate::job::{Job, Recorded};
 use crate::lane::Lane;
 use crate::lane::identify::identify;
-use crate::lane::transaction::find_record;
 use crate::scheduler::holds::Until;
 use crate::scheduler::{Scheduler, key_of};
 use crate::settings::Settings;
@@ -99,11 +98,12 @@ impl Lane {
     /// For a test. The store has skipped the messages that have an inbox record.
     async fn report_appended(&mut self, records: &[Record]) {
         let Some(observe) = &self.context.settings.hooks.test else { return };
-        for Record { message, message_id, .. } in records {
-            let is_recorded = match message_id {
-                Some(id) => matches!(self.connection.call(id, find_record).await, Some(Recorded::Yes)),
-                None => false,
-            };
+        for Record { message, message_id, event_type, .. } in records {
+            let ids: Vec<&MessageId> = message_id.iter().collect();
+            let found =
+                self.connection.call(&ids, |session, consumer, ids| session.read_records(consumer, ids));
+            let is_recorded =
+                found.await.unwrap_or_default().iter().any(|record| record.matches(event_type.as_deref()));
             observe(message, if is_recorded { Outcome::Duplicate } else { Outcome::Waiting });
         }
     }
@@ -144,8 +144,7 @@ impl Lane {
         let scope = &storage.scope;
         for delivery in &job.deliveries {
             let ids = job.id_error.is_none().then(|| (job.id.clone(), job.generated_key.clone()));
-            let record =
-                Record { event_type: job.message.event_type.clone(), ..record(scope, delivery, ids) };
+            let record = record(scope, delivery, ids, job.message.event_type.clone());
             let arguments = (scope, record, StoredRow::of(delivery).map(|row| row.id), &transition);
             self.connection
                 .call(&arguments, |session, _, (scope, record, row, transition)| {
@@ -224,19 +223,27 @@ fn transition(reason: &Reason, state: State) -> Option<Transition> {
 
 /// The record of a delivery that no handler has seen.
 pub(crate) fn unhandled_record(scope: &Scope, delivery: &Delivery, settings: &Settings) -> Record {
-    let converted = convert(delivery, settings, &scope.consumer);
-    let record = record(scope, delivery, identify(delivery, &converted, settings).ok());
-    Record { event_type: converted.message.event_type.clone(), ..record }
+    let mut converted = convert(delivery, settings, &scope.consumer);
+    let ids = identify(delivery, &converted, settings).ok();
+    restore_fields(&mut converted.message, settings, &scope.consumer);
+    record(scope, delivery, ids, converted.message.event_type.clone())
 }
 
-/// `ids` is the result of [`identify`].
-fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<MessageId>)>) -> Record {
+/// `ids` is the result of [`identify`], and `event_type` the one that the handler sees.
+fn record(
+    scope: &Scope,
+    delivery: &Delivery,
+    ids: Option<(MessageId, Option<MessageId>)>,
+    event_type: Option<String>,
+) -> Record {
     let message = Arc::clone(&delivery.message);
     let record = match ids {
-        Some((id, None)) => Record::new(scope, message, Some(id)),
+        Some((id, None)) => Record::with_type(scope, message, Some(id), event_type),
         // Different messages can share a generated key, so it must not decide which row they get.
-        Some((_, counter_key)) => Record { message_id: counter_key, ..Record::new(scope, message, None) },
-        None => Record::new(scope, message, None),
+        Some((_, counter_key)) => {
+            Record { message_id: counter_key, ..Record::with_type(scope, message, None, event_type) }
+        }
+        None => Record::with_type(scope, message, None, event_type),
     };
     Record { partition: delivery.partition_hash().map_or(0, u64::cast_signed), ..record }
         .ordered_by(scope, delivery.ordering_key().cloned())

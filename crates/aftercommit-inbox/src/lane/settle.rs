@@ -3,6 +3,7 @@
 use aftercommit_core::Delivery;
 
 use super::Lane;
+use super::reused_id::ReusedId;
 use super::transaction::find_record;
 use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
@@ -67,7 +68,7 @@ impl Lane {
             self.connection.call_unless(is_caused_by::<ClaimHeld>, &job.id, find_record).await
         };
         let verdict = match known {
-            Some(Ok(Recorded::Yes)) => Verdict::Duplicate,
+            Some(Ok(Recorded::Yes)) => self.verdict_of_recorded(&job).await,
             Some(Ok(Recorded::No | Recorded::Partly)) => Verdict::Failed(failed),
             Some(Err(_)) => Verdict::Busy,
             None => Verdict::Stopped,
@@ -107,6 +108,11 @@ impl Lane {
     async fn record(&mut self, job: &Job, mut failed: Failed) -> Option<Reason> {
         // A handler's own COMMIT clears the lease too, and the lookup below finds its inbox record.
         let was_taken_over = !self.release_lease().await?;
+        if failed.is_caused_by::<ReusedId>() {
+            // The counters of its id are those of the other message.
+            self.context.health.record_error(&failed.error);
+            return Some(Reason::Attempt(failed, unrecorded(1), Recorded::No));
+        }
         if was_taken_over && !failed.broke_transaction {
             return Some(Reason::InFlight(self.lease_lost(&failed)));
         }
@@ -156,6 +162,15 @@ impl Lane {
                 true => Recorded::No,
                 false => self.connection.call(&job.id, find_record).await?,
             };
+            // Another instance has meanwhile handled this message, or one of another type with its id.
+            if *recorded == Recorded::Yes && !broke_transaction {
+                match self.verdict_of_recorded(job).await {
+                    Verdict::Duplicate => {}
+                    Verdict::Failed(reused) => return Some(Reason::Attempt(reused, failures, Recorded::No)),
+                    Verdict::Busy => return Some(Reason::Busy),
+                    _ => return None,
+                }
+            }
             match recorded {
                 Recorded::No => {}
                 Recorded::Yes if self.mode.is_verified() => {

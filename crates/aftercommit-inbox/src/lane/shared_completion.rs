@@ -9,20 +9,21 @@ use aftercommit_core::ConsumerName;
 use aftercommit_core::driver::{chain, inert};
 
 use super::Lane;
-use super::transaction::{TransactionEnd, claim};
+use super::transaction::{TransactionEnd, claim_records};
 use crate::failures::stored_rows;
 use crate::handler::mode::Mode;
 use crate::job::Job;
 use crate::lease::group::{Group, Groups};
 use crate::lease::{LeaseKey, Leasing};
 use crate::store::erased::AnySession;
-use crate::store::{Fault, StoreError};
+use crate::store::{Fault, InboxRecord, StoreError};
 
 /// The reply is `Ok` after a commit, or else the reason why its outcome is unknown. There is none if nothing was committed.
 pub(crate) type SharedCompletions = Groups<Request, Result<(), String>>;
 
 pub(crate) struct Request {
     key: Arc<LeaseKey>,
+    record: InboxRecord,
     /// The rows that the message was loaded from.
     rows: Vec<i64>,
 }
@@ -33,7 +34,7 @@ impl Lane {
         let held = self.held.as_mut()?;
         let handled = held.shareable.take()?;
         let rows = jobs.iter().flat_map(|job| stored_rows(&job.deliveries)).map(|row| row.id).collect();
-        let request = Request { key: Arc::clone(&held.lease.key), rows };
+        let request = Request { key: Arc::clone(&held.lease.key), record: jobs.first()?.record(), rows };
         let (group, reply) = self.context.shared_completions.join(request);
         if let (Some(group), Mode::Leased(leasing)) = (group, &*Arc::clone(&self.mode))
             && let Err(error) = self.lead_completions(leasing, group).await
@@ -97,7 +98,8 @@ async fn complete(
 ) -> Result<bool, StoreError> {
     let keys = Vec::from_iter(requests.iter().map(|request| &*request.key));
     let ids = Vec::from_iter(keys.iter().map(|key| &key.id));
-    let has_duplicate = claim(session, consumer, &ids).await?.contains(&false);
+    let records: Vec<InboxRecord> = requests.iter().map(|request| request.record.clone()).collect();
+    let has_duplicate = claim_records(session, consumer, &records).await?.contains(&false);
     if has_duplicate || !leasing.store.complete_leases(session.connection(), &keys).await? {
         return session.rollback().await.map(|()| false);
     }

@@ -16,9 +16,11 @@ use crate::health::Busy;
 use crate::job::{Failed, Job, Recorded, Verdict};
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
+use crate::lane::reused_id::{Reuse, first_reuse};
 use crate::store::erased::{AnySession, AnyStore};
 use crate::store::{
-    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, NextClaim, PartlyApplied, StoreError, WriteLockHeld, is_caused_by,
+    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxRecord, NextClaim, PartlyApplied, StoreError, WriteLockHeld,
+    is_caused_by,
 };
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
@@ -26,8 +28,8 @@ use crate::store::{
 pub(crate) enum TransactionEnd {
     /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
     Committed { verdicts: Vec<Verdict>, wrote: bool, has_claimed_next: bool },
-    /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
-    /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
+    /// A handler failed, or a job reuses an id; the index is of that job, where it is known. `slow`: the call lasted long enough to
+    /// have hit the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
     /// A handler returned an infrastructure failure that is not the store's. The index is as in `Failed`.
     Infrastructure { job: Option<usize>, failed: Failed },
@@ -50,7 +52,7 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT.
+    /// Runs the transaction. Any failure rolls all of it back. `next` supplies a record to claim with the COMMIT.
     /// Returns the session too, if it is still usable.
     pub(crate) async fn run(
         &self,
@@ -114,6 +116,11 @@ impl Transaction<'_> {
         let by_id = self.claim(session, jobs).await.map_err(unhandled)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
+        // Before any handler, because later messages of its key may have to wait for the dead letter.
+        let reuse = first_reuse(session, &self.context.consumer, self.handler, jobs, &claimed).await;
+        if let Some(Reuse { job, failed }) = reuse.map_err(|error| unhandled(before_handlers(error)))? {
+            return Err(TransactionEnd::Failed { job: Some(job), failed, slow: false });
+        }
         let (handled, has_appended) = detect_append(pin!(self.handle(session, jobs, &claimed))).await;
         let handled = handled?;
         let (done, not_started) = claimed.split_at(handled.len());
@@ -150,8 +157,8 @@ impl Transaction<'_> {
         // Sorted, because two batches with the same ids in different orders would deadlock.
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_unstable_by_key(|&index| &jobs[index].id);
-        let ids: Vec<&MessageId> = order.iter().map(|&index| &jobs[index].id).collect();
-        let fresh = claim(session, &self.context.consumer, &ids).await?;
+        let records: Vec<InboxRecord> = order.iter().map(|&index| jobs[index].record()).collect();
+        let fresh = claim_records(session, &self.context.consumer, &records).await?;
         Ok(order.into_iter().zip(fresh).filter_map(|(index, fresh)| fresh.then_some(index)).collect())
     }
 
@@ -294,24 +301,39 @@ pub(crate) fn find_record<'a>(
     })
 }
 
-/// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
-/// privilege or table pauses consumption instead of dead-lettering healthy messages.
+/// [`claim_records`] for ids without a type.
 pub(crate) async fn claim(
     session: &mut dyn AnySession,
     consumer: &ConsumerName,
     ids: &[&MessageId],
 ) -> Result<Vec<bool>, StoreError> {
-    let claimed = session.begin_and_claim(consumer, ids).await.map_err(|error| match error.fault() {
+    let records: Vec<InboxRecord> = ids.iter().map(|&id| id.clone().into()).collect();
+    claim_records(session, consumer, &records).await
+}
+
+/// Begins a transaction and claims the records.
+pub(super) async fn claim_records(
+    session: &mut dyn AnySession,
+    consumer: &ConsumerName,
+    records: &[InboxRecord],
+) -> Result<Vec<bool>, StoreError> {
+    let claimed = session.begin_and_claim_records(consumer, records).await.map_err(before_handlers)?;
+    if claimed.len() == records.len() {
+        return Ok(claimed);
+    }
+    let what = format!("the store returned {} results for {} claims", claimed.len(), records.len());
+    Err(StoreError::new(Fault::Schema, what))
+}
+
+/// No handler has run yet, so no message causes a refusal: a missing privilege or table pauses consumption instead of
+/// dead-lettering healthy messages.
+fn before_handlers(error: StoreError) -> StoreError {
+    match error.fault() {
         Fault::Refused | Fault::Aborted if !is_caused_by::<PartlyApplied>(&error) => {
             StoreError::new(Fault::Schema, "the database refused an inbox statement").with_source(error)
         }
         _ => error,
-    })?;
-    if claimed.len() == ids.len() {
-        return Ok(claimed);
     }
-    let what = format!("the store returned {} results for {} claims", claimed.len(), ids.len());
-    Err(StoreError::new(Fault::Schema, what))
 }
 
 /// An error that no handler has caused.

@@ -9,7 +9,7 @@ use aftercommit_core::{BoxFuture, ConsumerName, Fault, MessageId, StoreError, er
 use futures_util::TryFutureExt as _;
 use time::OffsetDateTime;
 
-use super::{Counters, Failures, InboxStore, NextClaim, Session, SharedState};
+use super::{Counters, Failures, InboxRecord, InboxStore, NextClaim, Session, SharedState};
 use crate::control::ConsumerControl;
 use crate::dead_letters::stored::FailureAdmin;
 use crate::erase::Erased;
@@ -50,7 +50,9 @@ erased_trait! {
         fn discard(self: Box<Self>) { Session::discard(*self) }
     }
     forward to Session {
-        fn begin_and_claim<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, Vec<bool>>;
+        fn begin_and_claim_records<'a>(self: &'a mut Self, consumer: Name<'a>, records: &'a [InboxRecord])
+            -> Call<'a, Vec<bool>>;
+        fn read_records<'a>(self: &'a mut Self, consumer: Name<'a>, ids: Ids<'a>) -> Call<'a, Vec<InboxRecord>>;
         fn before_handler(self: &mut Self, id: &MessageId);
         fn between_handlers(self: &mut Self) -> Call<'_, ()>;
         fn connection(self: &mut Self) -> &mut Erased;

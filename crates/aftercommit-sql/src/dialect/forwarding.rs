@@ -142,6 +142,15 @@ macro_rules! impl_session {
                     counters::read(self, consumer, id).await
                 }
 
+                async fn read_records(
+                    &mut self,
+                    consumer: &ConsumerName,
+                    ids: &[&MessageId],
+                ) -> Result<Vec<InboxRecord>, StoreError> {
+                    let is_open = self.phase == Phase::Open;
+                    $crate::records::read(self, is_open, consumer, ids).await
+                }
+
                 async fn record_failure(
                     &mut self,
                     consumer: &ConsumerName,

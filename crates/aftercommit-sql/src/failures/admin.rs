@@ -21,6 +21,7 @@ use time::OffsetDateTime;
 
 use self::moving::NewSource;
 use crate::executor::{Database, Row, list};
+use crate::records::IS_RECORD_OF_FAILURE;
 
 pub(crate) struct Admin(pub(crate) Box<dyn Database>);
 
@@ -98,7 +99,7 @@ impl FailureAdmin for Admin {
     async fn handled(&self, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
         let sql = format!(
             "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND state || '' = 'dead' AND (SELECT {} FROM {{messages}} AS m \
-             WHERE m.consumer_name = f.consumer_name AND m.message_id = f.message_id) IS NOT NULL",
+             WHERE {IS_RECORD_OF_FAILURE}) IS NOT NULL",
             list(ids),
             self.0.dialect().record()
         );
@@ -108,7 +109,7 @@ impl FailureAdmin for Admin {
     async fn partly_applied(&self, handled: &[i64]) -> Result<Vec<i64>, StoreError> {
         let sql = format!(
             "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND last_failed_at >= (SELECT processed_at FROM {{messages}} AS m \
-             WHERE m.consumer_name = f.consumer_name AND m.message_id = f.message_id)",
+             WHERE {IS_RECORD_OF_FAILURE})",
             list(handled)
         );
         Ok(rows::ids(&self.read(&sql).await?))

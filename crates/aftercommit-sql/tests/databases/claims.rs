@@ -37,7 +37,7 @@ async fn held_claims_and_leases_fail_early<S: Store>(db: &Database<S>) {
     assert_eq!(timeout(BRIEF, session.record_start(&consumer, &held.id)).await.unwrap().unwrap(), 1);
 
     assert_eq!(session.begin_and_claim(&consumer, &[&free.id]).await.unwrap(), [true]);
-    let (ids, mut next) = ([&free.id], || Some(held.id.clone()));
+    let (ids, mut next) = ([&free.id], || Some(held.id.clone().into()));
     assert!(!timeout(BRIEF, session.commit_and_claim(&consumer, &ids, &mut next)).await.unwrap().unwrap());
     holder.rollback().await.unwrap();
     assert_eq!(session.begin_and_claim(&consumer, &[&free.id, &held.id]).await.unwrap(), [false, true]);
@@ -52,7 +52,7 @@ async fn handlers_and_plain_claims_keep_waiting<S: Store>(db: &Database<S>) {
         session
     };
     let (mut holder, single, mut chained) = (claim(&held).await, claim(&single).await, claim(&first).await);
-    chained.commit_and_claim(&consumer, &[&first], &mut || Some(ahead.clone())).await.unwrap();
+    chained.commit_and_claim(&consumer, &[&first], &mut || Some(ahead.clone().into())).await.unwrap();
     assert_eq!(chained.begin_and_claim(&consumer, &[&ahead]).await.unwrap(), [true]);
     db.store.advance_from(holder.connection(), &consumer, "orders", "order", 1, false).await.unwrap();
     let handle = async |mut session: S::Session| {

@@ -57,7 +57,12 @@ async fn claimed_ahead(store: &MySqlInbox, ids: &[&str]) -> MySqlSession {
     let mut session = claimed(store, ids[0]).await;
     for pair in ids.windows(2) {
         let [current, next] = [pair[0], pair[1]].map(|id| MessageId::new(id).unwrap());
-        assert!(session.commit_and_claim(&billing(), &[&current], &mut || Some(next.clone())).await.unwrap());
+        assert!(
+            session
+                .commit_and_claim(&billing(), &[&current], &mut || Some(next.clone().into()))
+                .await
+                .unwrap()
+        );
         assert_eq!(session.begin_and_claim(&billing(), &[&next]).await.unwrap(), [true]);
     }
     session

@@ -198,18 +198,14 @@ async fn missing_table_of_schema_3_is_created_unless_it_was_required<S: Catalog>
     assert_eq!(store.apply_migrations().await.unwrap_err().fault(), Fault::Schema);
 }
 
-/// A migration that needs a lock on the inbox or the outbox would wait for this transaction, and producers for the migration.
+/// A migration that needs a lock on the outbox would wait for this transaction, and producers for the migration.
 async fn upgrade_beside_an_open_transaction<S: Catalog>(database: Database<S>) {
     let store = &database.store;
     downgrade(store).await;
     let outbox = store.new_outbox();
     let mut open = store.transaction().await;
     outbox.append(&mut open, &[event("before")]).await.unwrap();
-    let mut claiming = store.open().await.unwrap();
-    claiming.begin_and_claim(&billing(), &[&key("1").id]).await.unwrap();
     store.apply_migrations().await.unwrap();
-    claiming.rollback().await.unwrap();
-    drop(claiming);
     outbox.append(&mut open, &[event("after")]).await.unwrap();
     open.commit().await.unwrap();
     assert_eq!(publish_ids(&outbox, 10).await, ["before", "after"]);
@@ -314,7 +310,8 @@ async fn sqlite_upgrade_keeps_the_data() {
     let file = folder.path().join("store.db");
     std::fs::write(&file, include_bytes!("../compat/e5521bf/store.db")).unwrap();
     let store = SqliteInbox::open(&file, SqliteInboxOptions::default()).await.unwrap();
-    assert!(handle(&store, "before").await);
+    let record = "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('billing', 'before')";
+    sqlx::query(record).execute(store.pool()).await.unwrap();
     store.migrate().await.unwrap();
     keeps_its_data(&store, &store.outbox(), &["before"]).await;
 }

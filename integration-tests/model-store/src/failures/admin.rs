@@ -184,7 +184,10 @@ impl FailureAdmin for Tables {
     async fn handled(&self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
         let handled = |db: &Engine| {
             let dead = rows.iter().filter_map(|id| db.failures.get(id)).filter(|row| !row.is_waiting());
-            dead.filter_map(|row| db.records.contains(&row.message_key()?).then_some(row.id)).collect()
+            dead.filter_map(|row| {
+                db.has_record(&row.message_key()?, row.event_type.as_deref()).then_some(row.id)
+            })
+            .collect()
         };
         self.0.read(READING, handled).await
     }
@@ -193,7 +196,7 @@ impl FailureAdmin for Tables {
         let partly_applied = |db: &Engine| {
             let rows = handled.iter().filter_map(|id| db.failures.get(id));
             let earlier = rows.filter_map(|row| {
-                (*db.records.get(&row.message_key()?)? <= row.last_failed_at?).then_some(row.id)
+                (db.records.get(&row.message_key()?)?.processed_at <= row.last_failed_at?).then_some(row.id)
             });
             earlier.collect()
         };

@@ -82,9 +82,9 @@ fn move_rows(
 /// Returns the row as the new source has it.
 fn in_scope(db: &Engine, mut row: FailureRow, from: &Scope, to: &Scope) -> FailureRow {
     let message = Arc::new(table::message(&row).0);
-    let is_derived =
-        Record::new(from, Arc::clone(&message), row.message_id.clone()).fingerprint == row.fingerprint;
-    let mut record = Record::new(to, Arc::clone(&message), row.message_id.clone().filter(|_| is_derived));
+    let record_in = |scope, id| Record::with_type(scope, Arc::clone(&message), id, row.event_type.clone());
+    let is_derived = record_in(from, row.message_id.clone()).fingerprint == row.fingerprint;
+    let mut record = record_in(to, row.message_id.clone().filter(|_| is_derived));
     // If both sources delivered a message, each copy keeps its place and history, and the inbox deduplicates them.
     if db.failures_by_fingerprint.contains(&record.fingerprint) {
         record = Record::new(to, message, None);

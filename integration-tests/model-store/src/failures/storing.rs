@@ -159,10 +159,9 @@ impl FailureSession for ModelSession {
             move |db: &mut Engine| {
                 keys::lock(db, &scope, key_id, partition, None, None)?;
                 let unhandled = records.iter().filter(|record| {
-                    record
-                        .message_id
-                        .clone()
-                        .is_none_or(|id| !db.records.contains(&(scope.consumer.clone(), id)))
+                    record.message_id.clone().is_none_or(|id| {
+                        !db.has_record(&(scope.consumer.clone(), id), record.event_type.as_deref())
+                    })
                 });
                 let unhandled = Vec::from_iter(unhandled.cloned());
                 successors::record_arrived(db, key_id, &unhandled)?;

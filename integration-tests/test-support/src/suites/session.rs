@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::store::{Counters, InboxRecord, NextClaim};
 use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
@@ -81,7 +81,8 @@ macro_rules! session {
 session! {
     begin() -> ();
     claim(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<bool>;
-    begin_and_claim(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<bool>;
+    begin_and_claim_records(consumer: &ConsumerName, records: &[InboxRecord]) -> Vec<bool>;
+    read_records(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<InboxRecord>;
     between_handlers() -> ();
     savepoint() -> ();
     release() -> ();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::failures::{FailureSession, KeyId, Record, Scope, Transition};
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::store::{Counters, InboxRecord, NextClaim};
 use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 
@@ -60,18 +60,18 @@ forward! {
         }
 
         // The combined calls are forwarded whole, so that the suites test the SQL that runs in production.
-        async fn begin_and_claim(
+        async fn begin_and_claim_records(
             &mut self,
             consumer: &ConsumerName,
-            ids: &[&MessageId],
+            records: &[InboxRecord],
         ) -> Result<Vec<bool>, StoreError> {
             self.outage.check()?;
             // Such claims can deadlock, which their short lock timeout would hide.
-            if !ids.is_sorted() {
+            if !records.is_sorted_by_key(|record| &record.id) {
                 return Err(StoreError::new(Fault::Refused, "the claimed ids are not sorted; sort them"));
             }
             self.script.across(Seam::Begin, async { Ok(()) }, unavailable).await?;
-            self.script.across(Seam::Claim, self.inner.begin_and_claim(consumer, ids), unavailable).await
+            self.script.across(Seam::Claim, self.inner.begin_and_claim_records(consumer, records), unavailable).await
         }
 
         async fn prove_and_commit(
@@ -162,6 +162,11 @@ forward! {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError>;
+    async fn read_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<InboxRecord>, StoreError>;
     async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError>;
     async fn record_failure(
         &mut self,

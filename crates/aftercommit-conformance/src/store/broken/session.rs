@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::failures::FailureSession;
-use aftercommit_inbox::driver::store::{Counters, NextClaim};
+use aftercommit_inbox::driver::store::{Counters, InboxRecord, NextClaim};
 use aftercommit_inbox::driver::{Failures, Session};
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -280,13 +280,23 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     }
 
     // The combined calls consist of the single ones, so that they have the same defects.
-    async fn begin_and_claim(
+    async fn begin_and_claim_records(
         &mut self,
         consumer: &ConsumerName,
-        ids: &[&MessageId],
+        records: &[InboxRecord],
     ) -> Result<Vec<bool>, StoreError> {
+        let ids: Vec<&MessageId> = records.iter().map(|record| &record.id).collect();
         self.begin().await?;
-        self.claim(consumer, ids).await
+        self.claim(consumer, &ids).await
+    }
+
+    /// Its claims have no types. It finds every id, so that a defect of a claim shows as that.
+    async fn read_records(
+        &mut self,
+        _: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<InboxRecord>, StoreError> {
+        Ok(ids.iter().map(|&id| id.clone().into()).collect())
     }
 
     async fn prove_and_commit(

@@ -113,6 +113,9 @@ pub struct HistoryItem {
     /// For `followed`: the id of that next message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub successor: Option<String>,
+    /// For `followed`: its event type, because a message of another type may have the same id.
+    #[serde(rename = "successorType", skip_serializing_if = "Option::is_none")]
+    pub successor_type: Option<String>,
     /// For `replayed`: why it ran again by itself. `None` if an operator replayed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

@@ -95,8 +95,7 @@ fn record(scope: &Scope, Seen { letter: dead_letter, message: original }: &Seen)
     let identity = own_id.or_else(|| failure_id(dead_letter, &message));
     Record {
         message_id: dead_letter.message_id.clone(),
-        event_type: dead_letter.event_type.clone(),
-        ..Record::new(scope, Arc::new(message), identity)
+        ..Record::with_type(scope, Arc::new(message), identity, dead_letter.event_type.clone())
     }
     .ordered_by(scope, ordering_key::recorded(&original.headers))
 }

@@ -3,18 +3,21 @@
 use std::fmt::Display;
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::driver::store::InboxRecord;
 
 use super::options::MySqlInboxOptions;
 use super::statements::COMMIT;
 use super::syntax::{DIALECT, text};
-use crate::executor::list;
+use crate::executor::{list, or_null};
 use crate::names::Tables;
+use crate::session::untyped;
 
 /// Only the transaction that has created the savepoint can release it.
 pub(super) const SAVEPOINT: &str = "SAVEPOINT aftercommit";
 pub(super) const RELEASE: &str = "RELEASE SAVEPOINT aftercommit";
 
-pub(super) const PREPARED_CLAIM: &str = "EXECUTE aftercommit_claim USING @aftercommit_consumer, @aftercommit_id, @aftercommit_claim, @aftercommit_token";
+pub(super) const PREPARED_CLAIM: &str = "EXECUTE aftercommit_claim USING @aftercommit_consumer, @aftercommit_id, \
+    @aftercommit_type, @aftercommit_claim, @aftercommit_token";
 pub(super) const PREPARED_PROOF: &str =
     "EXECUTE aftercommit_proof USING @aftercommit_consumer, @aftercommit_id, @aftercommit_token";
 
@@ -77,21 +80,26 @@ impl Transaction {
         if self.has_unfinished { -self.token } else { self.token }
     }
 
-    fn rows(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+    fn rows(self, consumer: &ConsumerName, records: &[InboxRecord]) -> String {
         let consumer = text(consumer.as_str());
         let token = self.unfinished();
-        list(ids.iter().map(|id| format!("({consumer}, {}, {token})", text(id.as_str()))))
+        let row = |record: &InboxRecord| {
+            format!("({consumer}, {}, {}, {token})", text(record.id.as_str()), event_type(record))
+        };
+        list(records.iter().map(row))
     }
 
-    pub(super) fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        claim(&self.rows(consumer, ids), self.token)
+    pub(super) fn claim(self, consumer: &ConsumerName, records: &[InboxRecord]) -> String {
+        claim(&self.rows(consumer, records), self.token)
     }
 
     /// Assigns the arguments of [`PREPARED_CLAIM`] and [`PREPARED_PROOF`], as part of a SET.
-    pub(super) fn arguments(self, consumer: &ConsumerName, id: &MessageId) -> String {
-        let [consumer, id] = [consumer.as_str(), id.as_str()].map(text);
+    pub(super) fn arguments(self, consumer: &ConsumerName, record: &InboxRecord) -> String {
+        let [consumer, id] = [consumer.as_str(), record.id.as_str()].map(text);
         format!(
-            "@aftercommit_consumer = {consumer}, @aftercommit_id = {id}, @aftercommit_claim = {}, @aftercommit_token = {}",
+            "@aftercommit_consumer = {consumer}, @aftercommit_id = {id}, @aftercommit_type = {}, \
+             @aftercommit_claim = {}, @aftercommit_token = {}",
+            event_type(record),
             self.unfinished(),
             self.token
         )
@@ -114,8 +122,8 @@ impl Transaction {
             return Vec::new();
         }
         let change = format!("if(claim_token = {}, {}, claim_token)", self.unfinished(), self.token);
-        let records =
-            (self.has_unfinished && !ids.is_empty()).then(|| upsert(&self.rows(consumer, ids), &change));
+        let records = (self.has_unfinished && !ids.is_empty())
+            .then(|| upsert(&self.rows(consumer, &untyped(ids)), &change));
         std::iter::once(RELEASE.to_owned()).chain(records).collect()
     }
 
@@ -138,11 +146,15 @@ impl Transaction {
     }
 }
 
+fn event_type(record: &InboxRecord) -> String {
+    or_null(record.event_type.as_deref().map(text))
+}
+
 /// Prepares the claim and the proof of one message, which saves the server about a seventh of a small transaction. SQL's EXECUTE can be
 /// part of a longer query, unlike the protocol's.
 pub(super) fn prepare(tables: &Tables, may_commit: &str) -> Vec<String> {
     let proof = proof("consumer_name = ? AND message_id = ?", 1, '?', may_commit);
-    let statements = [("claim", claim("(?, ?, ?)", '?')), ("proof", proof)].map(|(name, sql)| {
+    let statements = [("claim", claim("(?, ?, ?, ?)", '?')), ("proof", proof)].map(|(name, sql)| {
         [
             format!("SET @aftercommit = CONVERT({} USING utf8mb4)", text(&tables.fill(&sql))),
             format!("PREPARE aftercommit_{name} FROM @aftercommit"),
@@ -157,7 +169,8 @@ pub(super) fn prepare(tables: &Tables, may_commit: &str) -> Vec<String> {
 /// other reasons, and its message would be lost. An UPDATE of several rows may scan and lock the records of other transactions.
 fn upsert(rows: &str, change: &str) -> String {
     format!(
-        "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {rows} ON DUPLICATE KEY UPDATE claim_token = {change}"
+        "INSERT INTO {{messages}} (consumer_name, message_id, event_type, claim_token) VALUES {rows} \
+         ON DUPLICATE KEY UPDATE claim_token = {change}"
     )
 }
 

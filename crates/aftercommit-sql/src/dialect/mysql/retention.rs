@@ -66,8 +66,8 @@ impl_retention_store!(
                 }
                 if prune.archive {
                     sql.push(format!(
-                        "INSERT INTO {{archive}} (consumer_name, message_id, processed_at) SELECT consumer_name, message_id, processed_at \
-                         FROM {} ON DUPLICATE KEY UPDATE archived_at = archived_at",
+                        "INSERT INTO {{archive}} (consumer_name, message_id, processed_at, event_type) \
+                         SELECT consumer_name, message_id, processed_at, event_type FROM {} ON DUPLICATE KEY UPDATE archived_at = archived_at",
                         of(&rows)
                     ));
                 }

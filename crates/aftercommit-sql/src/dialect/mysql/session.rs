@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::Session;
-use aftercommit_inbox::driver::store::NextClaim;
+use aftercommit_inbox::driver::store::{InboxRecord, NextClaim};
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
 use sqlx::pool::PoolConnection;
@@ -18,7 +18,7 @@ use super::syntax::DIALECT;
 use crate::counters;
 use crate::dialect::forwarding::impl_session;
 use crate::server::session_expiry;
-use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
+use crate::session::{NestingChecks, Phase, claim_results, ids_of, roll_back_to_savepoint, untyped};
 use crate::sharing::turns::Turn;
 use crate::timeout::with_timeout;
 
@@ -125,22 +125,25 @@ impl_session!(
             ids: &[&MessageId],
         ) -> Result<Vec<bool>, StoreError> {
             let transaction = self.current(&[Phase::Open], "claim")?;
-            self.claim_after(Vec::new(), transaction, Some((consumer, ids)), None).await
+            let records = untyped(ids);
+            self.claim_after(Vec::new(), transaction, Some((consumer, records.as_slice())), None).await
         }
 
         /// A batch keeps the usual lock timeout: MySQL's is whole seconds, and InnoDB detects a deadlock at once.
-        async fn begin_and_claim(
+        async fn begin_and_claim_records(
             &mut self,
             consumer: &ConsumerName,
-            ids: &[&MessageId],
+            records: &[InboxRecord],
         ) -> Result<Vec<bool>, StoreError> {
-            if let Some((_, affected)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
-                return self.read_claims(consumer, ids, affected).await;
+            if let Some((id, affected)) = self.claimed_ahead.take()
+                && ids_of(records) == [&id]
+            {
+                return self.read_claims(consumer, &[&id], affected).await;
             }
             if let Some(conn) = &mut self.conn {
                 conn.close_on_drop();
             }
-            self.start(Some((consumer, ids))).await.map_err(fault::claim_error)
+            self.start(Some((consumer, records))).await.map_err(fault::claim_error)
         }
 
         fn before_handler(&mut self, id: &MessageId) {

@@ -11,7 +11,7 @@
 use std::time::Instant;
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
-use aftercommit_inbox::driver::store::NextClaim;
+use aftercommit_inbox::driver::store::{InboxRecord, NextClaim};
 use futures_util::TryStreamExt as _;
 use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
@@ -24,7 +24,7 @@ use super::plain::{Ended, Plain, rollback_error};
 use super::session::MySqlSession;
 use super::statements::{IS_READ_ONLY, SHORT_LOCK_TIMEOUT};
 use super::syntax::NO_OP;
-use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results};
+use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results, ids_of};
 use crate::timeout::with_timeout;
 
 const PROOF: &str = "the proof";
@@ -33,6 +33,7 @@ const CLAIM_MISSING: &str =
     "the transaction does not hold exactly what it claimed; a handler must not write to the inbox tables";
 
 type Claims<'a> = (&'a ConsumerName, &'a [&'a MessageId]);
+type NewClaims<'a> = (&'a ConsumerName, &'a [InboxRecord]);
 
 /// The response to a query of several statements.
 pub(super) struct Response {
@@ -92,7 +93,7 @@ impl MySqlSession {
 
     /// Begins a transaction and claims the ids, in one round trip unless sqlx must count the transaction. Its depth stays at one
     /// afterwards, so that a handler's `begin()` creates a savepoint.
-    pub(super) async fn start(&mut self, claim: Option<Claims<'_>>) -> Result<Vec<bool>, StoreError> {
+    pub(super) async fn start(&mut self, claim: Option<NewClaims<'_>>) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
         let transaction = Transaction::new(&self.shared.options);
         self.set_transaction(Some(transaction));
@@ -111,11 +112,11 @@ impl MySqlSession {
         &mut self,
         mut statements: Vec<String>,
         transaction: Transaction,
-        claim: Option<Claims<'_>>,
+        claim: Option<NewClaims<'_>>,
         last: Option<String>,
     ) -> Result<Vec<bool>, StoreError> {
-        let claim = claim.filter(|(_, ids)| !ids.is_empty());
-        statements.extend(claim.map(|(consumer, ids)| transaction.claim(consumer, ids)));
+        let claim = claim.filter(|(_, records)| !records.is_empty());
+        statements.extend(claim.map(|(consumer, records)| transaction.claim(consumer, records)));
         statements.extend(last);
         if statements.is_empty() {
             return Ok(Vec::new());
@@ -123,7 +124,7 @@ impl MySqlSession {
         let response = self.execute(&statements).await.result;
         let affected = self.finish_call("claim", response, Phase::Open)?;
         match claim {
-            Some((consumer, ids)) => self.read_claims(consumer, ids, affected).await,
+            Some((consumer, records)) => self.read_claims(consumer, &ids_of(records), affected).await,
             None => Ok(Vec::new()),
         }
     }
@@ -247,17 +248,19 @@ impl MySqlSession {
         &mut self,
         mut statements: Vec<String>,
         claims: Option<Claims<'_>>,
-        next: Option<MessageId>,
+        next: Option<InboxRecord>,
     ) -> Result<(), StoreError> {
         let ending = self.current(&[Phase::Open, Phase::Proved], "commit")?;
         let next = match (claims, next) {
-            (Some((consumer, _)), Some(id)) => Some((Transaction::new(&self.shared.options), consumer, id)),
+            (Some((consumer, _)), Some(record)) => {
+                Some((Transaction::new(&self.shared.options), consumer, record))
+            }
             _ => None,
         };
         statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
         let mut through_prepare = None;
-        if let Some((next, consumer, id)) = &next {
+        if let Some((next, consumer, record)) = &next {
             statements.push(next.follow());
             if self.is_prepared.is_none() {
                 statements.extend(prepare(&self.shared.tables, &self.may_commit()));
@@ -265,9 +268,12 @@ impl MySqlSession {
             }
             let has_failed_to_prepare = self.is_prepared == Some(false);
             statements.extend(if has_failed_to_prepare {
-                [SHORT_LOCK_TIMEOUT.to_owned(), next.claim(consumer, &[id])]
+                [SHORT_LOCK_TIMEOUT.to_owned(), next.claim(consumer, std::slice::from_ref(record))]
             } else {
-                [format!("{SHORT_LOCK_TIMEOUT}, {}", next.arguments(consumer, id)), PREPARED_CLAIM.to_owned()]
+                [
+                    format!("{SHORT_LOCK_TIMEOUT}, {}", next.arguments(consumer, record)),
+                    PREPARED_CLAIM.to_owned(),
+                ]
             });
             statements.push(self.shared.sql.after_claim.clone());
         } else {
@@ -292,7 +298,7 @@ impl MySqlSession {
                 };
                 return self.phase.finish(Err(error), Phase::Failed);
             }
-            (Ok(affected), Some((_, consumer, id))) => {
+            (Ok(affected), Some((_, consumer, InboxRecord { id, .. }))) => {
                 let is_prepared = self.is_prepared.unwrap_or(false);
                 self.arguments = is_prepared.then(|| (consumer.clone(), id.clone()));
                 self.phase = Phase::Open;

@@ -53,6 +53,10 @@ impl Literal {
         Self(format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)))
     }
 
+    pub(super) fn null() -> Self {
+        Self("NULL".to_owned())
+    }
+
     pub(crate) fn into_sql(self) -> String {
         self.0
     }

@@ -64,13 +64,13 @@ pub(super) struct Claims {
     pub(super) has_duplicate: bool,
     /// Whether the full proof found synchronous standbys.
     pub(super) has_standbys: bool,
-    /// The consumer and id of a message that is not in a batch.
-    pub(super) single: Option<[Literal; 2]>,
+    /// The consumer, id and event type of a message that is not in a batch.
+    pub(super) single: Option<[Literal; 3]>,
 }
 
 impl Claims {
     /// After the claim of a message that is not in a batch.
-    pub(super) fn single(arguments: [Literal; 2], is_new: bool) -> Self {
+    pub(super) fn single(arguments: [Literal; 3], is_new: bool) -> Self {
         Self {
             held: is_new.into(),
             are_counted: true,

@@ -4,8 +4,8 @@
 //! handler's statements, and the [proof](super::proof) with COMMIT. A batch adds two protections, because it has other
 //! messages to protect from a handler that ends the transaction: [`DECLARE_GUARD`] and [`READ_ONLY_AFTERWARDS`].
 
-use aftercommit_core::Fault;
-use aftercommit_inbox::driver::store::BATCH_LOCK_TIMEOUT;
+use aftercommit_core::{ConsumerName, Fault};
+use aftercommit_inbox::driver::store::{BATCH_LOCK_TIMEOUT, InboxRecord};
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, SqlStr};
 
@@ -31,14 +31,15 @@ pub(super) const READ_WRITE_AGAIN: &str = "RESET default_transaction_read_only";
 const CONNECTION_CHECK: Setting = ("client_connection_check_interval", 1000);
 
 /// The condition is evaluated before the insert can wait for a row lock.
-const CLAIM_ONE: &str = "INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1::text, $2::text WHERE num_nulls({settings}) = 0 \
+const CLAIM_ONE: &str = "INSERT INTO {messages} (consumer_name, message_id, event_type) \
+    SELECT $1::text, $2::text, $3::text WHERE num_nulls({settings}) = 0 \
     ON CONFLICT (consumer_name, message_id) DO NOTHING";
 
 /// Rows are inserted in the order of the array, which is sorted, so claims cannot deadlock. `{first}` is evaluated before
 /// them and `{then}` after them. The ids are returned only if some were duplicates.
-const CLAIM: &str = "WITH claimed AS (INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT $1, unnest($2::text[]){first} ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id) \
+const CLAIM: &str = "WITH claimed AS (INSERT INTO {messages} (consumer_name, message_id, event_type) \
+    SELECT $1, unnest($2::text[]), unnest($3::text[]){first} \
+    ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id) \
     SELECT CASE WHEN count(*) < cardinality($2) THEN (SELECT coalesce(array_agg(message_id), '{}') FROM claimed) END\
     {then} FROM claimed";
 
@@ -129,9 +130,15 @@ impl Protocol {
     }
 
     /// Two statements, of which the first claims one message.
-    pub(super) fn claim_one(&self, is_prepared: bool, tables: &Tables, arguments: &[Literal; 2]) -> String {
+    pub(super) fn claim_one(&self, is_prepared: bool, tables: &Tables, arguments: &[Literal; 3]) -> String {
         self.claim_one.call(is_prepared, tables, arguments) + &self.after_claim
     }
+}
+
+/// The arguments of [`Protocol::claim_one`].
+pub(super) fn claim_arguments(consumer: &ConsumerName, record: &InboxRecord) -> [Literal; 3] {
+    let event_type = record.event_type.as_deref().map_or_else(Literal::null, Literal::text);
+    [Literal::text(consumer.as_str()), Literal::text(record.id.as_str()), event_type]
 }
 
 async fn accepts(conn: &mut PgConnection, setting: Setting) -> Result<bool, sqlx::Error> {

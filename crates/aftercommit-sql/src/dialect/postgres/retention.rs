@@ -110,7 +110,7 @@ fn delete(expired: &str, archive: bool) -> String {
     };
     format!(
         "WITH deleted AS (DELETE FROM {{messages}} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {expired} LIMIT {BATCH})) \
-         AND {EXPIRED} RETURNING consumer_name, message_id, processed_at), \
+         AND {EXPIRED} RETURNING consumer_name, message_id, processed_at, event_type), \
          leases AS ({}), marked AS ({}){archive} SELECT count(*) FROM deleted",
         retention::delete_leases("deleted"),
         retention::mark_pruned("deleted"),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::Session;
-use aftercommit_inbox::driver::store::NextClaim;
+use aftercommit_inbox::driver::store::{InboxRecord, NextClaim};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
@@ -20,7 +20,7 @@ use super::inbox::Shared;
 use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::proof::{self, Claims};
-use super::protocol::{Protocol, READ_WRITE_AGAIN};
+use super::protocol::{Protocol, READ_WRITE_AGAIN, claim_arguments};
 use super::removal::Preparation;
 use super::time_settings::TimeSettings;
 use super::{fault, standalone};
@@ -28,7 +28,9 @@ use crate::counters;
 use crate::dialect::forwarding::impl_session;
 use crate::names::shared_sql;
 use crate::server::session_expiry;
-use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
+use crate::session::{
+    IN_TRANSACTION, NestingChecks, Phase, claim_results, ids_of, roll_back_to_savepoint, untyped,
+};
 use crate::sharing::turns::Turn;
 
 /// A [`Session`] on one PostgreSQL connection.
@@ -158,10 +160,10 @@ impl PgSession {
     async fn begin_and_claim_one(
         &mut self,
         consumer: &ConsumerName,
-        id: &MessageId,
+        record: &InboxRecord,
     ) -> Result<bool, StoreError> {
         self.reset(false).await?;
-        let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
+        let arguments = claim_arguments(consumer, record);
         let claim = self.protocol.claim_one(self.is_prepared, &self.installed.tables, &arguments);
         let begin = self.time_settings.after(&self.protocol.begin_one);
         let response =
@@ -175,17 +177,21 @@ impl PgSession {
         &mut self,
         sql: SqlStr,
         consumer: &ConsumerName,
-        ids: &[&MessageId],
+        records: &[InboxRecord],
     ) -> Result<Vec<bool>, StoreError> {
+        let ids = ids_of(records);
+        let event_types: Vec<Option<&str>> =
+            records.iter().map(|record| record.event_type.as_deref()).collect();
         let query = sqlx::query_scalar::<_, Option<Vec<String>>>(sql)
             .bind(consumer.as_str())
-            .bind(texts(ids))
+            .bind(texts(&ids))
+            .bind(event_types)
             .persistent(self.shared.options.named_statements);
         let response = with_timeout(self.start_call(), query.fetch_one(self.conn())).await;
         let inserted = self.finish_call("claim", response, fault::of_statement, Phase::Open)?;
         self.claims.has_duplicate |= inserted.is_some();
         self.claims.held += inserted.as_ref().map_or(ids.len(), Vec::len);
-        Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| claim_results(ids, inserted)))
+        Ok(inserted.map_or_else(|| vec![true; ids.len()], |inserted| claim_results(&ids, inserted)))
     }
 
     /// Keeps this connection from returning to the pool.
@@ -230,24 +236,26 @@ impl_session!(
             self.phase.expect(&[Phase::Open], "claim")?;
             self.expect_top_level("claim")?;
             self.claims.are_counted = false;
-            self.claim_with(self.protocol.claim.clone(), consumer, ids).await
+            self.claim_with(self.protocol.claim.clone(), consumer, &untyped(ids)).await
         }
 
-        async fn begin_and_claim(
+        async fn begin_and_claim_records(
             &mut self,
             consumer: &ConsumerName,
-            ids: &[&MessageId],
+            records: &[InboxRecord],
         ) -> Result<Vec<bool>, StoreError> {
-            if let Some((_, is_new)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+            if let Some((id, is_new)) = self.claimed_ahead.take()
+                && ids_of(records) == [&id]
+            {
                 return Ok(vec![is_new]);
             }
             self.prepare().await?;
-            if let [id] = ids {
-                Ok(vec![self.begin_and_claim_one(consumer, id).await.map_err(fault::claim_error)?])
+            if let [record] = records {
+                Ok(vec![self.begin_and_claim_one(consumer, record).await.map_err(fault::claim_error)?])
             } else {
                 self.begin_with(self.protocol.begin_batch.clone(), true).await?;
                 self.claims.are_counted = true;
-                self.claim_with(self.protocol.claim_batch.clone(), consumer, ids)
+                self.claim_with(self.protocol.claim_batch.clone(), consumer, records)
                     .await
                     .map_err(fault::claim_error)
             }

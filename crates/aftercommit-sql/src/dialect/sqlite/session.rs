@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::Session;
-use aftercommit_inbox::driver::store::NextClaim;
+use aftercommit_inbox::driver::store::{InboxRecord, NextClaim};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::{Sqlite, SqliteConnection, SqliteTransactionManager};
@@ -19,7 +19,8 @@ use super::statements::BEGIN;
 use crate::counters;
 use crate::dialect::forwarding::impl_session;
 use crate::session::{
-    IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint,
+    IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, ids_of, roll_back_to,
+    roll_back_to_savepoint, untyped,
 };
 
 /// A [`Session`] on one SQLite connection.
@@ -116,6 +117,27 @@ impl SqliteSession {
         self.finish_call(call, response, fault::of_statement, phase)
     }
 
+    async fn claim_records(
+        &mut self,
+        consumer: &ConsumerName,
+        records: &[InboxRecord],
+    ) -> Result<Vec<bool>, StoreError> {
+        self.phase.expect(&[Phase::Open], "claim")?;
+        self.expect_top_level("claim")?;
+        let event_types: serde_json::Value =
+            records.iter().map(|record| (record.id.as_str(), record.event_type.as_deref())).collect();
+        let query = sqlx::query_scalar(self.shared.sql.claim.clone())
+            .bind(consumer.as_str())
+            .bind(event_types.to_string());
+        self.phase = Phase::InCall;
+        let response = query.fetch_all(self.conn()).await;
+        let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
+        let claimed = claim_results(&ids_of(records), inserted);
+        let inserted = records.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
+        self.held.extend(inserted.map(|(record, _)| (consumer.clone(), record.id.clone())));
+        Ok(claimed)
+    }
+
     fn holds(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> bool {
         ids.iter().all(|id| self.held.contains(&(consumer.clone(), (*id).clone())))
     }
@@ -176,26 +198,16 @@ impl_session!(
             consumer: &ConsumerName,
             ids: &[&MessageId],
         ) -> Result<Vec<bool>, StoreError> {
-            self.phase.expect(&[Phase::Open], "claim")?;
-            self.expect_top_level("claim")?;
-            let query =
-                sqlx::query_scalar(self.shared.sql.claim.clone()).bind(consumer.as_str()).bind(json(ids));
-            self.phase = Phase::InCall;
-            let response = query.fetch_all(self.conn()).await;
-            let inserted = self.finish_call("claim", response, fault::of_own, Phase::Open)?;
-            let claimed = claim_results(ids, inserted);
-            let inserted = ids.iter().zip(&claimed).filter(|(_, claimed)| **claimed);
-            self.held.extend(inserted.map(|(id, _)| (consumer.clone(), (*id).clone())));
-            Ok(claimed)
+            self.claim_records(consumer, &untyped(ids)).await
         }
 
-        async fn begin_and_claim(
+        async fn begin_and_claim_records(
             &mut self,
             consumer: &ConsumerName,
-            ids: &[&MessageId],
+            records: &[InboxRecord],
         ) -> Result<Vec<bool>, StoreError> {
             self.begin().await?;
-            self.claim(consumer, ids).await
+            self.claim_records(consumer, records).await
         }
 
         /// A hook refuses a handler's COMMIT, so none can affect another message.

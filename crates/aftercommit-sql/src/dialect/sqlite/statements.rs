@@ -13,9 +13,10 @@ pub(super) struct Statements {
 /// Takes the write lock up front: upgrading a read transaction fails without waiting for the busy timeout.
 pub(super) const BEGIN: &str = "BEGIN IMMEDIATE";
 
-/// Ignores only conflicts on this key. `WHERE true` keeps SQLite from parsing `ON CONFLICT` as a join condition.
-pub(super) const CLAIM: &str = "INSERT INTO {messages} (consumer_name, message_id) \
-    SELECT ?1, value FROM json_each(?2) WHERE true \
+/// `?2` maps each id to its event type. It ignores only conflicts on this key. `WHERE true` keeps SQLite from parsing `ON CONFLICT` as a
+/// join condition.
+pub(super) const CLAIM: &str = "INSERT INTO {messages} (consumer_name, message_id, event_type) \
+    SELECT ?1, key, value FROM json_each(?2) WHERE true \
     ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id";
 
 /// Counts the claims. The hooks show whether this is still the transaction that made them.

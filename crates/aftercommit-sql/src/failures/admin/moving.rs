@@ -78,8 +78,8 @@ async fn move_rows(
         ));
     }
     let lock = format!(
-        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND gap_sequence <> 0 \
-         FROM {{failures}} {} WHERE {selected} ORDER BY id {for_update}",
+        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND gap_sequence <> 0, \
+         event_type FROM {{failures}} {} WHERE {selected} ORDER BY id {for_update}",
         dialect.using("PRIMARY")
     );
     let locked = db.write(CALL, &lock, &[]).await?;
@@ -106,8 +106,10 @@ fn record(row: &Row, from: &Scope, to: &Scope) -> Record {
     message.body = row.bytes(5);
     let message = Arc::new(message);
     let id = row.text(2).and_then(|id| MessageId::new(id).ok());
-    let is_derived = Record::new(from, Arc::clone(&message), id.clone()).fingerprint == row.string(1);
-    Record::new(to, message, id.filter(|_| is_derived))
+    let event_type = row.text(8).map(str::to_owned);
+    let before = Record::with_type(from, Arc::clone(&message), id.clone(), event_type.clone());
+    let is_derived = before.fingerprint == row.string(1);
+    Record::with_type(to, message, id.filter(|_| is_derived), event_type)
 }
 
 fn update(

@@ -149,7 +149,8 @@ async fn duplicates_are_recognised_while_the_inbox_has_triggers(sandbox: &Sandbo
     migrated(sandbox).await;
     sandbox.execute("CREATE TABLE {s}.copied LIKE {s}.inbox_messages").await.unwrap();
     for event in ["INSERT", "UPDATE"] {
-        let copy = "REPLACE INTO copied VALUES (NEW.consumer_name, NEW.message_id, NEW.processed_at, NEW.claim_token)";
+        let copy = "REPLACE INTO copied \
+            VALUES (NEW.consumer_name, NEW.message_id, NEW.processed_at, NEW.claim_token, NEW.event_type)";
         let trigger = format!(
             "CREATE TRIGGER {{s}}.on_{event} AFTER {event} ON {{s}}.inbox_messages FOR EACH ROW {copy}"
         );
@@ -237,10 +238,20 @@ async fn commit_claims_the_next_id(sandbox: &Sandbox) {
         sandbox.execute("DELETE FROM {s}.inbox_messages").await.unwrap();
         let mut session = claimed(&store_of(sandbox, is_plain), "1").await;
         let [first, second] = ["1", "2"].map(|id| MessageId::new(id).unwrap());
-        assert!(session.commit_and_claim(&billing(), &[&first], &mut || Some(second.clone())).await.unwrap());
+        assert!(
+            session
+                .commit_and_claim(&billing(), &[&first], &mut || Some(second.clone().into()))
+                .await
+                .unwrap()
+        );
         assert_eq!(sandbox.claims().await.unwrap().len(), 1);
         assert_eq!(session.begin_and_claim(&billing(), &[&second]).await.unwrap(), [true]);
-        assert!(session.commit_and_claim(&billing(), &[&second], &mut || Some(first.clone())).await.unwrap());
+        assert!(
+            session
+                .commit_and_claim(&billing(), &[&second], &mut || Some(first.clone().into()))
+                .await
+                .unwrap()
+        );
         assert_eq!(session.begin_and_claim(&billing(), &[&first]).await.unwrap(), [false]);
         session.rollback().await.unwrap();
         assert_eq!(sandbox.claims().await.unwrap().len(), 2);

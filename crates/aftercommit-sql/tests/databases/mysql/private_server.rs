@@ -78,7 +78,8 @@ async fn claim_ahead_follows_changes_of_the_servers_settings() {
         node.sql("SET GLOBAL max_prepared_stmt_count = 0").unwrap();
         for (ids, is_ahead) in [(["a", "b"], false), (["b", "c"], true), (["c", "d"], true)] {
             let [current, next] = ids.map(|id| MessageId::new(id).unwrap());
-            let result = session.commit_and_claim(&billing(), &[&current], &mut || Some(next.clone())).await;
+            let result =
+                session.commit_and_claim(&billing(), &[&current], &mut || Some(next.clone().into())).await;
             assert_eq!(result.unwrap(), is_ahead);
             assert_eq!(session.begin_and_claim(&billing(), &[&next]).await.unwrap(), [true]);
         }

@@ -17,7 +17,7 @@ use crate::harness::{Harness, Mode, billing_orders, message, stop};
 async fn commit(session: &mut PgSession, current: &str, next: &str) -> bool {
     let current = id(current);
     assert_eq!(session.begin_and_claim(&billing(), &[&current]).await.unwrap(), [true]);
-    session.commit_and_claim(&billing(), &[&current], &mut || Some(id(next))).await.unwrap()
+    session.commit_and_claim(&billing(), &[&current], &mut || Some(id(next).into())).await.unwrap()
 }
 
 async fn recorded(store: &PgInbox, condition: &str) -> Vec<String> {

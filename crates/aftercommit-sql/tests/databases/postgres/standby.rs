@@ -43,7 +43,7 @@ async fn obtain(store: &PgInbox, evidence: Evidence, names: &[String]) -> Result
         }
         Evidence::CommitWithClaim => {
             session.begin_and_claim(&consumer, &ids).await?;
-            session.commit_and_claim(&consumer, &ids, &mut || Some(id("next"))).await?;
+            session.commit_and_claim(&consumer, &ids, &mut || Some(id("next").into())).await?;
         }
         Evidence::FullProof => {
             session.begin_and_claim(&consumer, &ids).await?;

@@ -9,11 +9,11 @@ use sqlx_core::transaction::TransactionManager as _;
 use super::PgSession;
 use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::fault;
-use crate::dialect::postgres::prepared::Literal;
 use crate::dialect::postgres::proof::{self, Claims, Violation};
+use crate::dialect::postgres::protocol::claim_arguments;
 use crate::dialect::postgres::removal::Preparation;
 use crate::dialect::postgres::warnings::{self, Warned};
-use crate::session::{NestingChecks as _, Phase};
+use crate::session::{NestingChecks as _, Phase, untyped};
 
 const PROOF: &str = "the proof";
 
@@ -52,7 +52,7 @@ impl PgSession {
         // Behind a pooler, a client that is always in a transaction would keep its server connection from the others.
         let may_claim = self.is_prepared && !self.is_batch && self.removal != Preparation::Wanted;
         let next = if may_claim { next() } else { None };
-        let next = next.map(|id| ([consumer.as_str(), id.as_str()].map(Literal::text), id));
+        let next = next.map(|record| (claim_arguments(consumer, &record), record.id));
         let finish = if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one };
         let sql = match &next {
             None => finish.clone(),
@@ -117,7 +117,7 @@ impl PgSession {
         self.claims.has_standbys = has_standbys;
         let own_role = self.role.clone();
         self.switch_role(&handler_role, &own_role).await?;
-        if self.claim_with(self.protocol.claim.clone(), consumer, ids).await?.contains(&true) {
+        if self.claim_with(self.protocol.claim.clone(), consumer, &untyped(ids)).await?.contains(&true) {
             return Err(self.abort(Phase::Failed, Violation::ClaimMissing.description()));
         }
         self.switch_role(&own_role, &handler_role).await?;
