@@ -41,6 +41,7 @@ pub struct Sequenced<Q, H> {
     rejects_ahead: bool,
     rejects_unnumbered: bool,
     begins_anywhere: bool,
+    skips_behind: bool,
     namespace: fn(&str, &Message) -> Option<String>,
     gap_timeout: Option<Duration>,
 }
@@ -52,8 +53,8 @@ pub struct Sequenced<Q, H> {
 ///
 /// - An event that is **ahead** waits without blocking its key, and runs when its predecessor has. It spends attempts only
 ///   after the [`gap_timeout`](Sequenced::gap_timeout).
-/// - An event that is **behind** is committed and acknowledged as [`Handled::Duplicate`] without a handler call. If another
-///   source has advanced its aggregate id, it is dead-lettered instead; see [`per_source`](Sequenced::per_source).
+/// - An event that is **behind**, and whose id is not in the inbox, fails with class invariant: it may be another event than the
+///   one that had its number. See [`skip_behind`](Sequenced::skip_behind) and [`namespace`](Sequenced::namespace).
 /// - An event **without** an aggregate id or a sequence number is passed to the handler.
 ///
 /// ```
@@ -70,6 +71,7 @@ pub fn sequenced<Q: SequenceStore, H>(store: Q, consumer: &ConsumerName, handler
         rejects_ahead: false,
         rejects_unnumbered: false,
         begins_anywhere: false,
+        skips_behind: false,
         namespace: |_, _| None,
         gap_timeout: None,
     }
@@ -91,12 +93,22 @@ impl<Q, H> Sequenced<Q, H> {
         self
     }
 
+    /// Acknowledges an event that is behind as [`Handled::Duplicate`], for a producer that resends events under new ids.
+    ///
+    /// **A different event with an old number is then lost.** It still fails if another source has advanced its aggregate id; see
+    /// [`per_source`](Self::per_source).
+    #[must_use]
+    pub const fn skip_behind(mut self) -> Self {
+        self.skips_behind = true;
+        self
+    }
+
     /// Starts each aggregate at the first event received instead of at 1, for a new consumer of a stream whose
-    /// beginning is gone. Earlier events that arrive later are behind, and are skipped.
+    /// beginning is gone. Earlier events that arrive later are behind, so it includes [`skip_behind`](Self::skip_behind).
     #[must_use]
     pub const fn begin_anywhere(mut self) -> Self {
         self.begins_anywhere = true;
-        self
+        self.skip_behind()
     }
 
     /// How long an aggregate may make no progress before its early events spend attempts. Default: the sum of the retry delays,
@@ -227,6 +239,13 @@ where
             None if sources.is_empty() && source.shares_inbox && namespaced.is_none() => {
                 "another source may have".to_owned()
             }
+            None if !self.skips_behind => {
+                return Err(Failure::invariant(format!(
+                    "event {sequence} of {aggregate:?} is behind event {last}, but the inbox does not have its id; if different \
+                     aggregates share that id, use Sequenced::namespace and replay the event; if it is a copy of an applied event, \
+                     discard it, and use Sequenced::skip_behind if the producer resends events under new ids"
+                )));
+            }
             None => {
                 tracing::warn!(
                     consumer = %self.consumer, aggregate, sequence, last,
@@ -250,6 +269,7 @@ impl<Q, H: std::fmt::Debug> std::fmt::Debug for Sequenced<Q, H> {
             .field("rejects_ahead", &self.rejects_ahead)
             .field("rejects_unnumbered", &self.rejects_unnumbered)
             .field("begins_anywhere", &self.begins_anywhere)
+            .field("skips_behind", &self.skips_behind)
             .field("gap_timeout", &self.gap_timeout)
             .finish_non_exhaustive()
     }

@@ -118,11 +118,11 @@ async fn gap_that_does_not_close_spends_attempts<S: Store>(database: &Database<S
 }
 
 async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store>(database: &Database<S>) {
-    expect_with_two_sources(database, |handler| handler, [1, 1, 1]).await;
-    expect_with_two_sources(database, Sequenced::per_source, [2, 1, 0]).await;
+    expect_with_two_sources(database, Sequenced::skip_behind, [1, 1, 1]).await;
+    expect_with_two_sources(database, Sequenced::per_source, [2, 0, 1]).await;
 }
 
-/// Sends an aggregate's first event twice from one source, and once from another.
+/// Sends an aggregate's first event under two ids from one source, and once from another.
 async fn expect_with_two_sources<S: Store>(
     database: &Database<S>,
     options: Options,

@@ -33,7 +33,7 @@ impl<S: SequenceStore> TestContext<S> {
         Ok(Self { sandbox, store, consumer, new_broker })
     }
 
-    /// A `sequenced` handler for the default consumer.
+    /// A `sequenced` handler for the default consumer. It skips events that are behind.
     pub(super) async fn sequenced_handler(&self) -> Result<Sequenced<S, Writer<S>>, BoxError> {
         self.sequenced_handler_for(CONSUMER).await
     }
@@ -43,7 +43,7 @@ impl<S: SequenceStore> TestContext<S> {
         consumer: &str,
     ) -> Result<Sequenced<S, Writer<S>>, BoxError> {
         let writer = Writer { sandbox: Arc::clone(&self.sandbox), calls: Calls::default() };
-        Ok(sequenced(self.sandbox.store(3).await?, &ConsumerName::new(consumer)?, writer))
+        Ok(sequenced(self.sandbox.store(3).await?, &ConsumerName::new(consumer)?, writer).skip_behind())
     }
 
     /// Handles an event as the consumer does: decode, claim, handle, prove, commit. Retries after a conflict.

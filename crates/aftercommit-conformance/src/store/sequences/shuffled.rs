@@ -32,7 +32,7 @@ async fn shuffled_and_repeated_events_are_applied_once_in_order<S: SequenceStore
 
     let calls = Calls::default();
     let writer = Writer { sandbox: Arc::clone(&ctx.sandbox), calls: calls.clone() };
-    let handler = sequenced(ctx.sandbox.store(3).await?, &subscription.consumer, writer);
+    let handler = sequenced(ctx.sandbox.store(3).await?, &subscription.consumer, writer).skip_behind();
     let running =
         Consumer::new(ctx.sandbox.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
     let all_claimed = async {
