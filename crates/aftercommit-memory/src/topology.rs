@@ -132,7 +132,12 @@ impl State {
                     if limit.overflow == Overflow::DropOldest && !self.is(Broken::CheckBlindToLimit) =>
                 {
                     let what = format!("the queue drops its oldest message above {} messages", limit.max);
-                    findings.push(Finding::refuse(name, what, "make it refuse new messages instead"));
+                    let fix = "make it refuse new messages instead";
+                    findings.push(if name == source {
+                        Finding::drops_messages(subscription, "max-length", name, what, fix)
+                    } else {
+                        Finding::refuse(name, what, fix)
+                    });
                 }
                 None | Some(_) => {}
             }

@@ -201,7 +201,9 @@ impl<S: OutboxStore> Relay<S> {
     ///
     /// Call it once for each consumer, and with the same consumers on every relay of the outbox.
     #[must_use]
-    pub fn require_route(mut self, consumer: Subscription) -> Self {
+    pub fn require_route(mut self, mut consumer: Subscription) -> Self {
+        // A source that cannot keep the order still receives every event, so that must not pause the relay.
+        consumer.requires_order = false;
         self.consumers.push(consumer);
         self
     }

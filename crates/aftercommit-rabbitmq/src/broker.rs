@@ -48,11 +48,12 @@ impl RabbitMq {
         Self::connect_boxed(config).await
     }
 
-    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+    fn connect_boxed(mut config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
         Box::pin(async move {
             config.validate()?;
             let client = Client::open(&config, "first connection").await?;
             let cluster_name = client.captured().cluster_name().map(str::to_owned);
+            config.adapt_to_server(client.captured().server_major());
             client.close(None).await;
             let identity = identify(&config, cluster_name).await;
             let config = Arc::new(config);

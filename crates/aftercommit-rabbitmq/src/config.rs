@@ -14,6 +14,12 @@ pub(crate) use hosts::{Host, Hosts};
 /// The default maximum number of unsettled deliveries.
 pub(crate) const PREFETCH: u16 = 200;
 
+/// The default `max_message_size` of RabbitMQ 3.
+const MAX_MESSAGE_SIZE_ON_3: usize = 128 << 20;
+
+/// The default `max_message_size` since RabbitMQ 4.
+const MAX_MESSAGE_SIZE: usize = 16 << 20;
+
 /// The type of the source queues that [`Broker::declare`](aftercommit_core::Broker::declare) creates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueueType {
@@ -64,7 +70,7 @@ pub struct Config {
     pub(crate) assume_no_delivery_limit: bool,
     pub(crate) assumed_delivery_limit: Option<u32>,
     pub(crate) accept_lossy_queue: bool,
-    pub(crate) max_message_size: usize,
+    max_message_size: Option<usize>,
     pub(crate) management: Option<Management>,
 }
 
@@ -121,7 +127,7 @@ impl Config {
             assume_no_delivery_limit: false,
             assumed_delivery_limit: None,
             accept_lossy_queue: false,
-            max_message_size: 128 << 20,
+            max_message_size: None,
             management: None,
         }
     }
@@ -218,8 +224,10 @@ impl Config {
         self
     }
 
-    /// Declares new source queues with a single active consumer, so that several instances keep the order. An existing queue cannot
+    /// Declares new source queues with a single active consumer, which an ordered subscription does anyway. An existing queue cannot
     /// be changed.
+    ///
+    /// It also states that a source whose arguments the user may not read has a single active consumer.
     #[must_use]
     pub const fn single_active_consumer(mut self) -> Self {
         self.single_active_consumer = Some(true);
@@ -248,20 +256,24 @@ impl Config {
 
     /// Lets a consumer start on a source queue whose settings lose messages, such as a stream or an auto-delete queue.
     /// [`Broker::check`](aftercommit_core::Broker::check) then warns of them instead of refusing.
+    ///
+    /// To accept only one expiry or length limit, use
+    /// [`Subscription::allow_unsafe_setting`](aftercommit_core::Subscription::allow_unsafe_setting).
     #[must_use]
     pub const fn accept_lossy_queue(mut self) -> Self {
         self.accept_lossy_queue = true;
         self
     }
 
-    /// Sets the server's `max_message_size` in bytes (default 128 MiB, as on RabbitMQ 3; RabbitMQ 4 has 16 MiB).
+    /// Sets the server's `max_message_size` in bytes (default: that of the server's version, 16 MiB since RabbitMQ 4 and 128 MiB
+    /// before).
     ///
     /// Larger bodies are rejected before they are sent, because the broker would close the channel.
     ///
     /// # Errors
     /// [`ConfigError::Zero`].
     pub fn with_max_message_size(mut self, bytes: usize) -> Result<Self, ConfigError> {
-        self.max_message_size = at_most(bytes, "the maximum message size", usize::MAX)?;
+        self.max_message_size = Some(at_most(bytes, "the maximum message size", usize::MAX)?);
         Ok(self)
     }
 
@@ -300,6 +312,18 @@ impl Config {
             Some((_, what, reason)) => Err(ConfigError::Invalid { what, reason: reason.to_owned() }),
             None => Ok(()),
         }
+    }
+
+    /// Applies the defaults that depend on the server's major version.
+    pub(crate) fn adapt_to_server(&mut self, major: Option<u32>) {
+        if major.is_some_and(|major| major < 4) {
+            self.max_message_size.get_or_insert(MAX_MESSAGE_SIZE_ON_3);
+        }
+    }
+
+    /// The maximum size of a published body, in bytes.
+    pub(crate) fn max_message_size(&self) -> usize {
+        self.max_message_size.unwrap_or(MAX_MESSAGE_SIZE)
     }
 
     /// All hosts with their ports, for error messages.

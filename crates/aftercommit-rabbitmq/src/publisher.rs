@@ -52,9 +52,11 @@ impl RabbitPublisher {
 
     fn check_body(&self, message: &Outgoing) -> Result<(), PublishError> {
         let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
-        let max = self.config.max_message_size;
+        let max = self.config.max_message_size();
         if found > max {
-            let reason = format!("the body has {found} bytes; the maximum is {max}");
+            let reason = format!(
+                "the body has {found} bytes; the maximum is {max}, which max_message_size in the broker URL sets"
+            );
             return Err(PublishError::TooLarge { destination: message.destination.clone(), reason });
         }
         Ok(())

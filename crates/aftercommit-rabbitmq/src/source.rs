@@ -14,6 +14,7 @@ mod reader_lock;
 mod session;
 mod shutdown;
 mod spec;
+mod standby;
 mod supervisor;
 
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(crate) struct RabbitSource {
 }
 
 impl RabbitSource {
-    /// Subscribes to the source queue. The first attempt is not retried.
+    /// Subscribes to the source queue, or waits in the background while it is in exclusive use. The first attempt is not retried.
     pub(crate) async fn open(
         settings: QueueSettings,
         subscription: &Subscription,

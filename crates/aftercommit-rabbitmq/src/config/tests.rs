@@ -118,5 +118,19 @@ fn settings_without_effect_are_refused_by_name() {
     let config = Config::new("amqp://h?assume_delivery_limit=5&accept_lossy_queue=true").unwrap();
     assert_eq!((config.assumed_delivery_limit, config.accept_lossy_queue), (Some(5), true));
     let config = Config::new("amqp://h?max_message_size=16777216&single_active_consumer=true").unwrap();
-    assert_eq!((config.max_message_size, config.single_active_consumer), (16 << 20, Some(true)));
+    assert_eq!((config.max_message_size(), config.single_active_consumer), (16 << 20, Some(true)));
+}
+
+#[test]
+fn maximum_message_size_defaults_to_that_of_the_servers_version() {
+    for (url, major, expected) in [
+        ("amqp://h", Some(3), 128 << 20),
+        ("amqp://h", Some(4), 16 << 20),
+        ("amqp://h", None, 16 << 20),
+        ("amqp://h?max_message_size=1000", Some(3), 1000),
+    ] {
+        let mut config = Config::new(url).unwrap();
+        config.adapt_to_server(major);
+        assert_eq!(config.max_message_size(), expected, "{url} {major:?}");
+    }
 }

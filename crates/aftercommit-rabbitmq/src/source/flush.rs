@@ -22,6 +22,10 @@ const IDLE_PERIODS: u32 = 20;
 const STANDBY_PERIODS: u32 = 8;
 
 pub(super) async fn acknowledgements(session: &mut Session) -> Result<(), BoxError> {
+    // Only a classic queue has an exclusive consumer. Its channel buffers no acknowledgement, and it would refuse the barrier.
+    if session.is_exclusive {
+        return Ok(());
+    }
     // A delivery that is at risk must be republished before this close counts against it.
     let has_work = session.generation().has_acked() || session.republisher.is_enabled();
     if !has_work || fill(session).await? || !session.generation().has_acked() {

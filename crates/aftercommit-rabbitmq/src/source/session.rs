@@ -20,10 +20,12 @@ use super::delivery_limit::{Republisher, Rotation};
 use super::generation::Generation;
 use super::kept::Kept;
 use super::spec::SubscriptionSpec;
+use super::standby::{Standby, confirm_read_access};
 use super::{depth, reader_lock};
 use crate::client::Client;
-use crate::error::{self, PRODUCT};
+use crate::error::{self, PRODUCT, code, reply_code};
 use crate::message::{incoming, own, replacement, unpack};
+use crate::topology::OrderMode;
 
 /// How often the channel's status is polled, in case an event was missed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,6 +38,13 @@ pub(super) enum End {
     Lost(String),
 }
 
+/// The result of an attempt to subscribe.
+pub(super) enum Opened {
+    Subscribed(Box<Session>),
+    /// Another consumer excludes this one.
+    Waiting(Box<Standby>),
+}
+
 pub(super) struct Session {
     pub(super) spec: SubscriptionSpec,
     pub(super) client: Client,
@@ -43,11 +52,12 @@ pub(super) struct Session {
     generation: Arc<Generation>,
     pub(super) republisher: Republisher,
     pub(super) rotation: Option<Arc<Rotation>>,
+    pub(super) is_exclusive: bool,
     budget: Budget,
 }
 
 impl Session {
-    pub(super) async fn open(spec: &SubscriptionSpec, budget: &Budget) -> Result<Self, BrokerError> {
+    pub(super) async fn open(spec: &SubscriptionSpec, budget: &Budget) -> Result<Opened, BrokerError> {
         let client = Client::open(&spec.config, &format!("source {}", spec.queue)).await?;
         let host = client.host().clone();
         // A node that is cut off from its cluster accepts connections, but cannot serve the queue.
@@ -58,8 +68,9 @@ impl Session {
         spec: &SubscriptionSpec,
         client: Client,
         budget: &Budget,
-    ) -> Result<Self, BrokerError> {
+    ) -> Result<Opened, BrokerError> {
         let SubscriptionSpec { config, queue, prefetch, .. } = spec;
+        let is_exclusive = Box::pin(needs_exclusive_use(&client, spec)).await?;
         client.captured().set_budget(budget);
         let rotation = match spec.is_dead_letters {
             true => {
@@ -70,9 +81,15 @@ impl Session {
         };
         let republisher = Republisher::new(!spec.is_dead_letters && !config.assume_no_delivery_limit);
         let channel = client.channel(config).await?;
-        let subscribing = consume(&channel, queue, *prefetch, FieldTable::default());
+        let options = BasicConsumeOptions { exclusive: is_exclusive, ..BasicConsumeOptions::default() };
+        let subscribing = consume_with(&channel, queue, *prefetch, options, FieldTable::default());
         let consumer = match timeout(config.connect_timeout, subscribing).await {
             Ok(Ok(consumer)) => consumer,
+            // An unordered source waits too, for the ordered instance that it replaces.
+            Ok(Err(error)) if reply_code(&error) == Some(code::ACCESS_REFUSED) && !spec.is_dead_letters => {
+                confirm_read_access(&client, spec).await?;
+                return Ok(Opened::Waiting(Box::new(Standby::open(client, spec).await?)));
+            }
             Ok(Err(error)) => {
                 let place = || format!("queue {queue}");
                 return Err(error::operation_failed(&config.address(), place, "subscribe", error));
@@ -82,15 +99,16 @@ impl Session {
                 return Err(BrokerError::Backend { product: PRODUCT, action, source });
             }
         };
-        Ok(Self {
+        Ok(Opened::Subscribed(Box::new(Self {
             spec: spec.clone(),
             client,
             consumer,
             generation: Arc::new(Generation::new(channel)),
             republisher,
             rotation: rotation.map(Arc::new),
+            is_exclusive,
             budget: budget.clone(),
-        })
+        })))
     }
 
     pub(super) const fn generation(&self) -> &Arc<Generation> {
@@ -206,6 +224,18 @@ impl Session {
     }
 }
 
+/// Whether the consumer must exclude others to be the only reader. Fails if it must be that, and the queue has no way to ensure it.
+async fn needs_exclusive_use(client: &Client, spec: &SubscriptionSpec) -> Result<bool, BrokerError> {
+    if !spec.needs_single_reader {
+        return Ok(false);
+    }
+    let mode = spec.settings.order_mode(spec.queue.as_str()).await;
+    let Some(error) = mode.error(spec.queue.as_str()) else { return Ok(mode == OrderMode::Exclusive) };
+    // A missing queue or permission is the more useful error.
+    confirm_read_access(client, spec).await?;
+    Err(error)
+}
+
 /// Adds a consumer to the channel.
 pub(super) async fn consume(
     channel: &Channel,
@@ -213,9 +243,19 @@ pub(super) async fn consume(
     prefetch: u16,
     arguments: FieldTable,
 ) -> Result<Consumer, lapin::Error> {
+    consume_with(channel, queue, prefetch, BasicConsumeOptions::default(), arguments).await
+}
+
+async fn consume_with(
+    channel: &Channel,
+    queue: &ShortString,
+    prefetch: u16,
+    options: BasicConsumeOptions,
+    arguments: FieldTable,
+) -> Result<Consumer, lapin::Error> {
     // Must precede the consumer: nothing else bounds what the broker sends to it.
     channel.basic_qos(prefetch, BasicQosOptions { global: false }).await?;
-    channel.basic_consume(queue.clone(), "".into(), BasicConsumeOptions::default(), arguments).await
+    channel.basic_consume(queue.clone(), "".into(), options, arguments).await
 }
 
 /// Returns once a quorum queue has applied the channel's earlier commands, which needs a majority of its replicas.

@@ -14,7 +14,10 @@ pub(super) struct SubscriptionSpec {
     pub(super) queue: ShortString,
     pub(super) prefetch: u16,
     pub(super) is_dead_letters: bool,
+    /// Whether a probe must leave the order of the messages intact.
     pub(super) is_ordered: bool,
+    /// Whether only one instance at a time may receive messages.
+    pub(super) needs_single_reader: bool,
     pub(super) settings: QueueSettings,
 }
 
@@ -27,6 +30,7 @@ impl SubscriptionSpec {
             prefetch: subscription.prefetch.unwrap_or(PREFETCH),
             is_dead_letters: false,
             is_ordered: subscription.retry.blocks_keys(),
+            needs_single_reader: subscription.requires_order,
         })
     }
 
@@ -35,6 +39,12 @@ impl SubscriptionSpec {
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
         let queue = name(&dead_letter_queue(subscription), "the queue's name")?;
-        Ok(Self { queue, is_dead_letters: true, is_ordered: true, ..Self::source(settings, subscription)? })
+        Ok(Self {
+            queue,
+            is_dead_letters: true,
+            is_ordered: true,
+            needs_single_reader: false,
+            ..Self::source(settings, subscription)?
+        })
     }
 }

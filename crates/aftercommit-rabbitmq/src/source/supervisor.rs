@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::buffer::DeliveryBuffer;
-use super::session::{BacklogQueries, End, Session};
+use super::session::{BacklogQueries, End, Opened, Session};
 use super::spec::SubscriptionSpec;
+use super::standby::Standby;
 use super::{health, shutdown};
 
 /// Keeps one subscription alive, opening a new session whenever one is lost.
@@ -26,18 +27,39 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) async fn run(self, first: Session, mut queries: BacklogQueries) {
+    pub(super) async fn run(self, first: Opened, mut queries: BacklogQueries) {
         let mut backoff = ReconnectBackoff::default();
-        let mut session = Some(first);
-        while let Some(open) = session {
-            let opened = Instant::now();
-            if !self.generation(open, &mut queries).await {
-                return;
+        let mut next = Some(first);
+        let mut was_waiting = false;
+        while let Some(opened) = next {
+            let is_waiting = matches!(opened, Opened::Waiting(_));
+            if is_waiting && !was_waiting {
+                info!(queue = %self.spec.queue, "another consumer is reading the queue; waiting to take over");
             }
-            backoff.disconnected(opened.elapsed());
-            session = self.reopen(&mut backoff).await;
+            was_waiting = is_waiting;
+            match opened {
+                Opened::Subscribed(session) => {
+                    let since = Instant::now();
+                    if !self.generation(*session, &mut queries).await {
+                        return;
+                    }
+                    backoff.disconnected(since.elapsed());
+                }
+                Opened::Waiting(standby) => {
+                    self.stand_by(*standby, &mut queries).await;
+                    backoff = ReconnectBackoff::default();
+                }
+            }
+            next = self.reopen(&mut backoff).await;
         }
         self.signal.set_down("closed");
+    }
+
+    /// Waits for the queue or the shutdown. A standby is healthy, as behind a single active consumer.
+    async fn stand_by(&self, standby: Standby, queries: &mut BacklogQueries) {
+        self.signal.set_up();
+        self.stop.run_until_cancelled(standby.wait(&self.spec, queries)).await;
+        standby.close().await;
     }
 
     /// Runs one session to its end. Returns whether to reconnect.
@@ -64,13 +86,13 @@ impl Supervisor {
         matches!(end, End::Lost(_))
     }
 
-    /// Retries until a session opens. Returns `None` on shutdown.
-    async fn reopen(&self, backoff: &mut ReconnectBackoff) -> Option<Session> {
+    /// Retries until it has subscribed or must wait for another consumer. Returns `None` on shutdown.
+    async fn reopen(&self, backoff: &mut ReconnectBackoff) -> Option<Opened> {
         let attempts = async {
             loop {
                 sleep(backoff.next_delay()).await;
                 match Session::open(&self.spec, self.buffer.budget()).await {
-                    Ok(session) => return session,
+                    Ok(opened) => return opened,
                     Err(error) => {
                         let reason = error.to_string();
                         if self.signal.reason().as_ref() != Some(&reason) {

@@ -8,10 +8,10 @@ use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
-use super::findings::{Queue, order, overridable, without_policies};
+use super::findings::{Queue, overridable, without_policies};
 use super::tier::tiers;
 use super::{
-    DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name,
+    DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name, order,
 };
 use crate::client::Client;
 use crate::config::Config;
@@ -46,10 +46,12 @@ pub(crate) async fn check(
     };
     settings.expect_order(source, subscription.requires_order);
     let declared = settings.declared(source).await;
-    findings.extend(order(&Queue::new(source, &declared), config).filter(|_| subscription.requires_order));
+    let is_api_down = unavailable.as_ref().is_some_and(BrokerError::is_retryable);
+    let is_queue_unavailable = declared.is_null() && !settings.is_denied(source);
+    findings.extend(order::findings(subscription, &declared, config, is_api_down || is_queue_unavailable));
     let limit = settings.known_delivery_limit(source, &declared, major);
     findings.extend(overridable(
-        without_policies(&Queue::new(source, &declared), limit),
+        without_policies(&Queue::new(source, &declared), subscription, limit),
         config.accept_lossy_queue,
     ));
     findings.push(not_inspected(subscription, unavailable, !declared.is_null(), limit));

@@ -119,9 +119,12 @@ impl Declaration {
             (GUARD, _) => drop(next.arguments.insert(TYPE.to_owned(), json!("stream"))),
             ("durable", _) => next.durable = !self.durable,
             ("auto_delete", _) => next.auto_delete = !self.auto_delete,
-            // A reply is cut off at 255 bytes, so after a long queue name the other types are tried in turn.
+            // A reply is cut off at 255 bytes, so after a long queue name the other values are tried in turn.
             (TYPE, None) if self.kind() == Some("quorum") => next.arguments[TYPE] = json!("stream"),
             (TYPE, None) if self.kind() == Some("stream") => next.arguments[TYPE] = json!("classic"),
+            (SINGLE_ACTIVE, None) if !self.arguments.contains_key(name) => {
+                next.arguments.insert(name.to_owned(), json!(true));
+            }
             (_, None | Some(Value::Null)) => drop(next.arguments.remove(name)),
             (_, Some(current)) => drop(next.arguments.insert(name.to_owned(), current)),
         }

@@ -1,13 +1,13 @@
 //! Finds the queue settings that can lose confirmed messages.
 
+mod limits;
 mod tier;
 
-use aftercommit_core::{Finding, Severity};
+use aftercommit_core::{Finding, Severity, Subscription};
 use serde_json::Value;
 
-use super::declaration::SINGLE_ACTIVE;
 use super::delivery_limit::DeliveryLimit;
-use crate::config::Config;
+use crate::config::PREFETCH;
 
 pub(super) use tier::findings as tier_findings;
 
@@ -15,13 +15,8 @@ pub(super) use tier::findings as tier_findings;
 const DEFAULT_LIMIT_SINCE_4: i64 = 20;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Role {
-    Source {
-        /// How often processing of a message may be started again after a crash.
-        starts: u32,
-        /// How many messages one process holds at a time.
-        prefetch: u16,
-    },
+pub(super) enum Role<'a> {
+    Source(&'a Subscription),
     DeadLetters,
 }
 
@@ -67,12 +62,21 @@ impl<'a> Queue<'a> {
         self.text("dead-letter-routing-key")
     }
 
-    /// An argument overrides a policy, except for `overflow` on a quorum queue, where the policy wins.
+    /// How to turn off the delay with which a quorum queue of RabbitMQ 4.3 redelivers messages, if it has one.
+    pub(super) fn delayed_retry_fix(&self) -> Option<String> {
+        let setting = self.effective("delayed-retry-type")?;
+        (self.is_quorum() && setting.value != "disabled").then_some(setting.fix)
+    }
+
     fn text(&self, key: &str) -> Option<String> {
-        let settings = self.settings(key);
-        let effective =
-            if key == "overflow" && self.is_quorum() { settings.last() } else { settings.first() };
-        effective.and_then(|setting| setting.value.as_str().map(str::to_owned))
+        self.effective(key)?.value.as_str().map(str::to_owned)
+    }
+
+    /// An argument overrides a policy, except for two keys of a quorum queue.
+    fn effective(&self, key: &str) -> Option<Setting> {
+        let policy_wins = self.is_quorum() && matches!(key, "overflow" | "delayed-retry-type");
+        let mut settings = self.settings(key).into_iter();
+        if policy_wins { settings.next_back() } else { settings.next() }
     }
 
     /// If both an argument and a policy are set, the lower value applies.
@@ -134,28 +138,39 @@ impl<'a> Queue<'a> {
         self.json["type"] == "quorum"
     }
 
-    fn place(&self) -> String {
+    pub(super) fn place(&self) -> String {
         format!("queue {}", self.name)
     }
 }
 
 /// All findings for a source or dead-letter queue.
-pub(super) fn findings(queue: &Queue<'_>, role: Role, target: Target, major: Option<u32>) -> Vec<Finding> {
+pub(super) fn findings(
+    queue: &Queue<'_>,
+    role: Role<'_>,
+    target: Target,
+    major: Option<u32>,
+) -> Vec<Finding> {
     let mut findings = lifetime(queue);
-    findings.extend(dropping(queue, target));
+    findings.extend(limits::findings(queue, role, target));
     findings.extend(delivery_limit(queue, role, target, major));
     findings.extend(unseen_policies(queue));
     findings
 }
 
-/// The findings for a source whose policies are unknown. Only a loss at a graceful restart is refused.
-pub(super) fn without_policies(queue: &Queue<'_>, limit: DeliveryLimit) -> Vec<Finding> {
-    let mut findings = lost_at_restart(queue);
-    if limit.max.is_some_and(|max| max < 1) && queue.dead_letter_exchange().is_none() {
+/// The findings for a source whose policies are unknown.
+pub(super) fn without_policies(
+    queue: &Queue<'_>,
+    subscription: &Subscription,
+    limit: DeliveryLimit,
+) -> Vec<Finding> {
+    // AMQP does not show bindings, so a dead-letter exchange is not seen to lose anything.
+    let target = if queue.dead_letter_exchange().is_some() { Target::Routed } else { Target::None };
+    let mut findings = lifetime(queue);
+    if limit.max.is_some_and(|max| max < 1) && target == Target::None {
         let what = "its delivery limit allows no redelivery: a restart drops the prefetched messages";
         findings.push(Finding::refuse(queue.place(), what, "remove or raise its delivery-limit"));
     }
-    findings.extend(overridable(lost_in_outage(queue), true));
+    findings.extend(limits::findings(queue, Role::Source(subscription), target));
     findings
 }
 
@@ -164,7 +179,7 @@ pub(super) fn overridable(mut findings: Vec<Finding>, is_accepted: bool) -> Vec<
     for finding in findings.iter_mut().filter(|finding| finding.severity == Severity::Refuse) {
         if is_accepted {
             finding.severity = Severity::Warn;
-        } else {
+        } else if finding.setting.is_none() {
             let fix = finding.fix();
             finding
                 .set_fix(format!("{fix}; or accept the risk with accept_lossy_queue=true in the broker URL"));
@@ -202,10 +217,6 @@ fn unseen_policies(queue: &Queue<'_>) -> Option<Finding> {
 }
 
 fn lifetime(queue: &Queue<'_>) -> Vec<Finding> {
-    [lost_at_restart(queue), lost_in_outage(queue)].concat()
-}
-
-fn lost_at_restart(queue: &Queue<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     let refuse = |what, fix| Finding::refuse(queue.place(), what, fix);
     if queue.json["type"] == "stream" {
@@ -222,64 +233,15 @@ fn lost_at_restart(queue: &Queue<'_>) -> Vec<Finding> {
         let what = "it is exclusive: it is deleted with its messages when its connection closes";
         findings.push(refuse(what, "declare it without exclusive"));
     }
-    findings
-}
-
-fn lost_in_outage(queue: &Queue<'_>) -> Vec<Finding> {
-    let mut findings = Vec::new();
     if queue.json["durable"] == Value::Bool(false) {
         let what = "it is not durable: a broker restart loses its messages, including confirmed ones";
-        findings.push(Finding::refuse(queue.place(), what, "declare it durable, or as a quorum queue"));
-    }
-    if let Some((after, fix)) = queue.number("expires") {
-        let what = format!(
-            "it is deleted with its messages when unused for {after} ms, as during a consumer outage"
-        );
-        findings.push(Finding::refuse(queue.place(), what, fix));
-    }
-    findings
-}
-
-/// Limits that drop unhandled messages from the queue.
-fn dropping(queue: &Queue<'_>, target: Target) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let mut finding = |what: String, fix: String| {
-        findings.push(match target {
-            Target::Routed => Finding::warn(
-                queue.place(),
-                format!("{what} and go to its dead-letter exchange instead of this consumer"),
-                fix,
-            ),
-            Target::None | Target::Unroutable => {
-                Finding::refuse(queue.place(), format!("{what} and lost, although they were confirmed"), fix)
-            }
-        });
-    };
-    if let Some((after, fix)) = queue.number("message-ttl") {
-        finding(format!("messages older than {after} ms are dropped"), fix);
-    }
-    // A rejected publish stays with its publisher. Every other overflow mode drops a confirmed message.
-    let overflow = queue.text("overflow");
-    let (rejects, ignored) = match overflow.as_deref() {
-        Some("reject-publish") => (true, ""),
-        Some("reject-publish-dlx") if queue.is_quorum() => {
-            (false, "quorum queues ignore overflow = reject-publish-dlx, so ")
-        }
-        other => (other == Some("reject-publish-dlx"), ""),
-    };
-    if !rejects {
-        for (key, unit) in [("max-length", "messages"), ("max-length-bytes", "bytes")] {
-            if let Some((max, fix)) = queue.number(key) {
-                let fix = format!("{fix}, or set overflow to reject-publish");
-                finding(format!("{ignored}the oldest of more than {max} {unit} are dropped"), fix);
-            }
-        }
+        findings.push(refuse(what, "declare it durable, or as a quorum queue"));
     }
     findings
 }
 
 /// Each closed connection counts as one delivery of every message that it held.
-fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u32>) -> Option<Finding> {
+fn delivery_limit(queue: &Queue<'_>, role: Role<'_>, target: Target, major: Option<u32>) -> Option<Finding> {
     if !queue.is_quorum() {
         return None;
     }
@@ -299,47 +261,29 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
         );
         return refuse(what, fix);
     }
-    match role {
-        Role::Source { starts, .. } if limit <= i64::from(starts) + 1 => {
-            let what = format!(
-                "the broker removes a message after {limit} deliveries, before it has used the {starts} starts that the \
-                 retry policy allows"
-            );
-            refuse(what, format!("set delivery-limit above {}", i64::from(starts) + 1))
-        }
-        // Each prefetched message in turn may crash the process as often as the policy allows.
-        Role::Source { starts, prefetch } if limit < (i64::from(starts) + 1) * i64::from(prefetch) => {
-            let what = format!(
-                "the broker can remove an unhandled message after {limit} deliveries: a crash counts as a delivery of \
-                 all {prefetch} prefetched messages"
-            );
-            Some(Finding::warn(queue.place(), what, fix))
-        }
-        Role::Source { .. } => None,
-        Role::DeadLetters => {
-            let what = format!(
-                "a dead letter goes to its dead-letter exchange after {limit} readers were killed while reading it"
-            );
-            Some(Finding::warn(queue.place(), what, fix))
-        }
+    let Role::Source(subscription) = role else {
+        let what = format!(
+            "a dead letter goes to its dead-letter exchange after {limit} readers were killed while reading it"
+        );
+        return Some(Finding::warn(queue.place(), what, fix));
+    };
+    let starts = i64::from(subscription.retry.starts());
+    if limit <= starts + 1 {
+        let what = format!(
+            "the broker removes a message after {limit} deliveries, before it has used the {starts} starts that the \
+             retry policy allows"
+        );
+        return refuse(what, format!("set delivery-limit above {}", starts + 1));
     }
-}
-
-/// What the source of an ordered subscription lacks.
-pub(super) fn order(queue: &Queue<'_>, config: &Config) -> Option<Finding> {
-    let place = format!("queue {}", queue.name);
-    let needs = |but| format!("an ordered subscription needs {SINGLE_ACTIVE}, but {but}");
-    if config.single_active_consumer == Some(false) {
-        let what = needs("the URL has single_active_consumer=false");
-        return Some(Finding::refuse(place, what, "remove that key"));
-    }
-    if queue.json.is_null() || queue.json["partial"] == true {
-        let fix = "allow configure on the queue, or set `management` in the URL";
-        return Some(Finding::unchecked(place, needs("the queue's arguments cannot be read"), fix));
-    }
-    let fix = "pause the producers, drain and delete the queue, and declare the ordered subscription";
-    (queue.json["arguments"][SINGLE_ACTIVE] != true)
-        .then(|| Finding::refuse(place, needs("the queue was created without it"), fix))
+    // Each prefetched message in turn may crash the process as often as the policy allows.
+    let prefetch = i64::from(subscription.prefetch.unwrap_or(PREFETCH));
+    (limit < (starts + 1) * prefetch).then(|| {
+        let what = format!(
+            "the broker can remove an unhandled message after {limit} deliveries: a crash counts as a delivery of \
+             all {prefetch} prefetched messages"
+        );
+        Finding::warn(queue.place(), what, fix)
+    })
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::admin::Api;
 use super::findings::{Queue, Role, Target};
 use super::tier::tiers;
-use super::{dead_letter_queue, findings, permissions};
-use crate::config::{Config, PREFETCH};
+use super::{dead_letter_queue, findings, order, permissions};
+use crate::config::Config;
 
 /// The total time to wait for statistics. Policies are reported with them, a few seconds after a queue is created.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -29,10 +29,6 @@ pub(super) fn inspect(
     let api = Api::new(config, management)?;
     let mut findings = Vec::new();
     let dead = dead_letter_queue(subscription);
-    let source = Role::Source {
-        starts: subscription.retry.starts(),
-        prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-    };
     let until = Instant::now() + STATISTICS_TIMEOUT;
     let source_json = queue_with_policies(&api, &subscription.source, until)?.unwrap_or_default();
     if source_json.is_null() {
@@ -40,9 +36,14 @@ pub(super) fn inspect(
     }
     let source_queue = Queue::new(&subscription.source, &source_json);
     if !source_json.is_null() {
-        let found = findings::findings(&source_queue, source, target(&api, &source_queue)?, major);
+        let found = findings::findings(
+            &source_queue,
+            Role::Source(subscription),
+            target(&api, &source_queue)?,
+            major,
+        );
         findings.extend(findings::overridable(found, config.accept_lossy_queue));
-        findings.extend(findings::order(&source_queue, config).filter(|_| subscription.requires_order));
+        findings.extend(order::findings(subscription, &source_json, config, false));
     } else if is_source_unchecked {
         findings.push(Finding::refuse(
             format!("queue {}", subscription.source),

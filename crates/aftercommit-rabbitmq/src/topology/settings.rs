@@ -12,6 +12,7 @@ use super::declaration::{Declaration, Unreadable};
 use super::delivery_limit::DeliveryLimit;
 use super::findings::Queue;
 use super::name;
+use super::order::OrderMode;
 use crate::client::Client;
 use crate::config::Config;
 
@@ -23,6 +24,8 @@ struct Remembered {
     is_denied: bool,
     /// Applies while the management API is unavailable.
     limit: Option<DeliveryLimit>,
+    /// Applies while the queue's arguments cannot be read.
+    order_mode: Option<OrderMode>,
 }
 
 /// Reads the settings of queues. Clones share what has been read.
@@ -45,6 +48,27 @@ impl QueueSettings {
     /// The queue's type, flags and arguments in the management API's format, or null if they cannot be read.
     pub(crate) async fn declared(&self, queue: &str) -> Value {
         self.read(queue).await.map_or(Value::Null, |declaration| declaration.to_json())
+    }
+
+    /// Whether the broker has denied the user the queue's declaration.
+    pub(super) fn is_denied(&self, queue: &str) -> bool {
+        self.remembered(queue, |known| known.is_denied)
+    }
+
+    /// Looks up what the queue offers an ordered subscription. The queue may have been replaced since the last call.
+    pub(crate) async fn order_mode(&self, queue: &str) -> OrderMode {
+        self.expect_order(queue, true);
+        let mut mode = OrderMode::of(&self.declared(queue).await);
+        if mode == OrderMode::Unknown {
+            mode = OrderMode::of(&queue_json(&self.config, queue).await.unwrap_or_default());
+        }
+        let known_mode = self.remembered(queue, |known| {
+            if mode != OrderMode::Unknown {
+                known.order_mode = Some(mode);
+            }
+            known.order_mode
+        });
+        known_mode.unwrap_or(OrderMode::Unknown).or_stated(&self.config)
     }
 
     /// Whether it is a quorum queue without a length limit. Only the management API shows a limit that a policy sets.

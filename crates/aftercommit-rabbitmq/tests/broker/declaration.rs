@@ -22,7 +22,7 @@ async fn lossy_source_queue_is_refused_unless_accepted() {
         (
             "lossy",
             false,
-            json!({ "x-queue-type": "stream", "x-max-length-bytes": 5_000_000_000_u64 }),
+            json!({ "x-queue-type": "stream", "x-stream-max-segment-size-bytes": 2_500_000_000_u64 }),
             "stream",
         ),
         (&long, false, json!({ "x-queue-type": "stream" }), "stream"),
@@ -30,7 +30,7 @@ async fn lossy_source_queue_is_refused_unless_accepted() {
         (&long, true, json!({}), "auto-delete"),
         ("lossy", false, json!({ "x-queue-type": "quorum", "x-delivery-limit": 0 }), "delivery limit"),
     ] {
-        let subscription = subscription(name);
+        let subscription = subscription(name).unordered();
         let _queue = Queue::of(broker(plain_config()).await, subscription.clone());
         let body = json!({ "durable": true, "auto_delete": auto_delete, "arguments": arguments });
         management::put(&format!("queues/%2f/{}", subscription.source), &body);
@@ -41,6 +41,24 @@ async fn lossy_source_queue_is_refused_unless_accepted() {
             let [found, _policies] = &findings[..] else { panic!("{body}: {findings:?}") };
             assert!(found.severity == severity && found.what.contains(what), "{found:?}");
             assert_eq!(found.fix().contains("accept_lossy_queue=true"), severity == Severity::Refuse);
+        }
+    }
+}
+
+#[tokio::test]
+async fn argument_that_drops_messages_is_refused_until_it_is_accepted_by_name() {
+    for (setting, value) in
+        [("message-ttl", 3000), ("expires", 600_000), ("max-length", 10), ("max-length-bytes", 1000)]
+    {
+        let arguments = json!({ "x-queue-type": "classic", format!("x-{setting}"): value });
+        let queue = Queue::existing(plain_config(), &arguments, 1).await;
+        let accepting = queue.subscription.clone().allow_unsafe_setting(setting);
+        for (subscription, severity) in
+            [(&queue.subscription, Severity::Refuse), (&accepting, Severity::Warn)]
+        {
+            let findings = queue.broker.check(subscription).await.unwrap();
+            let named: Vec<_> = findings.iter().filter_map(|it| Some((it.setting?, it.severity))).collect();
+            assert_eq!(named, [(setting, severity)], "{findings:?}");
         }
     }
 }
@@ -59,9 +77,10 @@ async fn assumed_delivery_limit_is_reported_unless_configured() {
         (json!({}), None),
     ] {
         let queue = Queue::existing(plain_config(), &arguments, 1).await;
+        let subscription = queue.subscription.clone().unordered();
         for (config, assumed) in [(plain_config(), assumed), (plain_config().assume_delivery_limit(5), None)]
         {
-            let findings = check(config, &queue.subscription).await;
+            let findings = check(config.single_active_consumer(), &subscription).await;
             let [found] = &findings[..] else { panic!("{findings:?}") };
             assert_eq!(
                 found.what.split_once("assuming ").and_then(|(_, rest)| rest.split(',').next()),

@@ -13,7 +13,7 @@ fn reader(queue: &str) -> User {
 }
 
 fn subscription(label: &str) -> Subscription {
-    crate::support::subscription(label).failures_in_database()
+    crate::support::subscription(label).failures_in_database().unordered()
 }
 
 fn refusals(findings: Vec<Finding>) -> Vec<Finding> {
@@ -44,6 +44,26 @@ async fn read_permission_on_the_source_is_sufficient() {
     assert!(matches!(declared, Err(BrokerError::Denied { .. })), "{declared:?}");
 }
 
+#[tokio::test]
+async fn order_of_a_queue_with_hidden_arguments_must_be_stated() {
+    let queue = Queue::declared(plain_config(), subscription("hidden").ordered_by_key()).await;
+    let user = reader(&queue.subscription.source);
+    let unaware = broker(plain_config().with_credentials(&user.0, "p")).await;
+    let refused = refusals(unaware.check(&queue.subscription).await.unwrap());
+    assert!(
+        matches!(&refused[..], [only] if only.fix().contains("single_active_consumer=true")),
+        "{refused:?}"
+    );
+    assert!(unaware.source(&queue.subscription).await.is_err());
+
+    let stated = broker(plain_config().with_credentials(&user.0, "p").single_active_consumer()).await;
+    assert_eq!(refusals(stated.check(&queue.subscription).await.unwrap()), []);
+    let with_management = broker(config().with_credentials(&user.0, "p")).await;
+    for broker in [stated, with_management] {
+        broker.source(&queue.subscription).await.unwrap().close().await.unwrap();
+    }
+}
+
 /// A relay's user usually has no permission on a required consumer's queue.
 #[tokio::test]
 async fn missing_source_is_refused_for_a_user_without_permission_on_it() {
@@ -71,8 +91,8 @@ async fn message_near_the_delivery_limit_is_marked_before_it_is_copied() {
 
 #[tokio::test]
 async fn dead_lettering_source_keeps_its_arguments_and_needs_its_target() {
-    let at_broker = Subscription::new("tester", unique("switched")).unwrap();
-    let in_database = at_broker.clone().failures_in_database();
+    let at_broker = Subscription::new("tester", unique("switched")).unwrap().failures_at_broker();
+    let in_database = at_broker.clone().failures_in_database().unordered();
     let queue = Queue::of(broker(config()).await, at_broker.clone());
     let dead = queue.broker.dead_letter(&at_broker).routing_key;
     let arguments = json!({

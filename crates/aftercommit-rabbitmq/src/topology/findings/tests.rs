@@ -1,9 +1,19 @@
-use aftercommit_core::Severity;
+use std::sync::LazyLock;
+
+use aftercommit_core::{Concern, Severity};
 use serde_json::json;
 
 use super::*;
 
-const SOURCE: Role = Role::Source { starts: 3, prefetch: 1 };
+/// It allows three starts, and holds one message at a time.
+fn source() -> Role<'static> {
+    static ORDERS: LazyLock<Subscription> = LazyLock::new(|| orders(1));
+    Role::Source(&ORDERS)
+}
+
+fn orders(prefetch: u16) -> Subscription {
+    Subscription::new("billing", "orders").unwrap().with_prefetch(prefetch).unwrap()
+}
 
 fn queue(arguments: &Value, policy: &Value) -> Value {
     json!({
@@ -12,14 +22,14 @@ fn queue(arguments: &Value, policy: &Value) -> Value {
     })
 }
 
-fn max_severity(json: &Value, role: Role, target: Target, major: u32) -> Option<Severity> {
+fn max_severity(json: &Value, role: Role<'_>, target: Target, major: u32) -> Option<Severity> {
     let found = findings(&Queue::new("orders", json), role, target, Some(major));
     found.iter().map(|finding| finding.severity).max()
 }
 
 #[test]
 fn default_quorum_queue_has_no_findings_on_version_3() {
-    assert_eq!(max_severity(&queue(&json!({}), &json!({})), SOURCE, Target::None, 3), None);
+    assert_eq!(max_severity(&queue(&json!({}), &json!({})), source(), Target::None, 3), None);
 }
 
 #[test]
@@ -29,13 +39,13 @@ fn settings_that_drop_messages_are_refused_without_a_dead_letter_route() {
             queue(&json!({ format!("x-{setting}"): 5 }), &json!({})),
             queue(&json!({}), &json!({ setting: 5 })),
         ] {
-            assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{setting}");
+            assert_eq!(max_severity(&json, source(), Target::None, 3), Some(Severity::Refuse), "{setting}");
             assert_eq!(
-                max_severity(&json, SOURCE, Target::Unroutable, 3),
+                max_severity(&json, source(), Target::Unroutable, 3),
                 Some(Severity::Refuse),
                 "{setting}"
             );
-            assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Warn), "{setting}");
+            assert_eq!(max_severity(&json, source(), Target::Routed, 3), Some(Severity::Warn), "{setting}");
             assert_eq!(
                 max_severity(&json, Role::DeadLetters, Target::None, 3),
                 Some(Severity::Refuse),
@@ -46,13 +56,48 @@ fn settings_that_drop_messages_are_refused_without_a_dead_letter_route() {
 }
 
 #[test]
+fn source_limit_is_accepted_only_by_its_own_name() {
+    const SETTINGS: [&str; 4] = ["expires", "message-ttl", "max-length", "max-length-bytes"];
+    let json = queue(
+        &json!({ "x-expires": 5, "x-message-ttl": 5, "x-max-length": 5, "x-max-length-bytes": 5 }),
+        &json!({}),
+    );
+    let queue = Queue::new("orders", &json);
+    for accepted in SETTINGS {
+        let subscription = orders(1).allow_unsafe_setting(accepted);
+        let expected =
+            SETTINGS.map(|it| (Some(it), if it == accepted { Severity::Warn } else { Severity::Refuse }));
+        for found in [
+            findings(&queue, Role::Source(&subscription), Target::None, Some(3)),
+            without_policies(&queue, &subscription, DeliveryLimit::NONE),
+        ] {
+            let found: Vec<_> = found.iter().map(|it| (it.setting, it.severity)).collect();
+            assert_eq!(found, expected);
+        }
+    }
+}
+
+#[test]
+fn expiry_of_a_day_is_a_risk_for_a_source_and_refused_for_dead_letters() {
+    const DAY: i64 = 86_400_000;
+    for setting in ["message-ttl", "expires"] {
+        let after = |millis: i64| queue(&json!({}), &json!({ setting: millis }));
+        assert_eq!(max_severity(&after(DAY - 1), source(), Target::None, 3), Some(Severity::Refuse));
+        let found = findings(&Queue::new("orders", &after(DAY)), source(), Target::None, Some(3));
+        let [finding] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((finding.severity, finding.concern), (Severity::Warn, Concern::Loss));
+        assert_eq!(max_severity(&after(DAY), Role::DeadLetters, Target::None, 3), Some(Severity::Refuse));
+    }
+}
+
+#[test]
 fn length_limit_is_accepted_only_if_it_rejects_publishes() {
     for (kind, overflow) in
         [("quorum", "reject-publish"), ("classic", "reject-publish"), ("classic", "reject-publish-dlx")]
     {
         let mut json = queue(&json!({ "x-max-length": 5 }), &json!({ "overflow": overflow }));
         json["type"] = kind.into();
-        assert_eq!(max_severity(&json, SOURCE, Target::None, 3), None);
+        assert_eq!(max_severity(&json, source(), Target::None, 3), None);
     }
     // The policy wins on a quorum queue, and the argument on a classic queue.
     for (argument, policy, drops) in
@@ -64,7 +109,7 @@ fn length_limit_is_accepted_only_if_it_rejects_publishes() {
             json["type"] = kind.into();
             let expected = (kind == drops).then_some(Severity::Refuse);
             assert_eq!(
-                max_severity(&json, SOURCE, Target::None, 3),
+                max_severity(&json, source(), Target::None, 3),
                 expected,
                 "{kind}, {argument}, {policy}"
             );
@@ -75,7 +120,7 @@ fn length_limit_is_accepted_only_if_it_rejects_publishes() {
 #[test]
 fn reject_publish_dlx_on_a_quorum_queue_is_refused_by_name() {
     let json = queue(&json!({}), &json!({ "max-length": 5, "overflow": "reject-publish-dlx" }));
-    let found = findings(&Queue::new("orders", &json), SOURCE, Target::None, Some(3));
+    let found = findings(&Queue::new("orders", &json), source(), Target::None, Some(3));
     let [finding] = &found[..] else { panic!("{found:?}") };
     assert_eq!(finding.severity, Severity::Refuse);
     assert!(finding.what.contains("overflow = reject-publish-dlx"), "{finding}");
@@ -110,13 +155,13 @@ fn temporary_queues_and_streams_are_refused() {
     for (field, value) in [("durable", false), ("auto_delete", true), ("exclusive", true)] {
         let mut json = queue(&json!({}), &json!({}));
         json[field] = value.into();
-        assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{field}");
+        assert_eq!(max_severity(&json, source(), Target::None, 3), Some(Severity::Refuse), "{field}");
     }
     let json = queue(&json!({}), &json!({ "expires": 60_000 }));
-    assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, source(), Target::Routed, 3), Some(Severity::Refuse));
     let mut stream = queue(&json!({}), &json!({}));
     stream["type"] = "stream".into();
-    assert_eq!(max_severity(&stream, SOURCE, Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&stream, source(), Target::None, 3), Some(Severity::Refuse));
 }
 
 /// A crash counts against the limit of every prefetched message.
@@ -124,56 +169,57 @@ fn temporary_queues_and_streams_are_refused() {
 fn delivery_limit_needs_headroom_and_a_dead_letter_target() {
     let limit = |n: i64| queue(&json!({ "x-delivery-limit": n }), &json!({}));
     assert_eq!(
-        max_severity(&limit(4), SOURCE, Target::Routed, 3),
+        max_severity(&limit(4), source(), Target::Routed, 3),
         Some(Severity::Refuse),
         "three starts need a limit above 4"
     );
-    assert_eq!(max_severity(&limit(5), SOURCE, Target::Routed, 3), None);
-    assert_eq!(max_severity(&limit(50), SOURCE, Target::None, 3), Some(Severity::Refuse));
-    assert_eq!(max_severity(&limit(50), SOURCE, Target::Unroutable, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&limit(5), source(), Target::Routed, 3), None);
+    assert_eq!(max_severity(&limit(50), source(), Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&limit(50), source(), Target::Unroutable, 3), Some(Severity::Refuse));
     assert_eq!(max_severity(&limit(50), Role::DeadLetters, Target::Routed, 3), Some(Severity::Warn));
     // The lower of argument and policy applies.
     let json = queue(&json!({ "x-delivery-limit": 50 }), &json!({ "delivery-limit": 2 }));
-    assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, source(), Target::Routed, 3), Some(Severity::Refuse));
     // Each of the ten prefetched messages may crash the process four times.
-    let many = Role::Source { starts: 3, prefetch: 10 };
+    let subscription = orders(10);
+    let many = Role::Source(&subscription);
     assert_eq!(max_severity(&limit(4), many, Target::Routed, 3), Some(Severity::Refuse));
     assert_eq!(max_severity(&limit(39), many, Target::Routed, 3), Some(Severity::Warn));
     assert_eq!(max_severity(&limit(40), many, Target::Routed, 3), None);
     let mut classic = limit(1);
     classic["type"] = "classic".into();
-    assert_eq!(max_severity(&classic, SOURCE, Target::None, 3), None, "classic queues do not count");
+    assert_eq!(max_severity(&classic, source(), Target::None, 3), None, "classic queues do not count");
 }
 
 #[test]
 fn delivery_limit_of_minus_one_is_unlimited_only_since_version_4() {
     let json = queue(&json!({ "x-delivery-limit": -1 }), &json!({}));
-    assert_eq!(max_severity(&json, SOURCE, Target::None, 4), None);
-    assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, source(), Target::None, 4), None);
+    assert_eq!(max_severity(&json, source(), Target::None, 3), Some(Severity::Refuse));
     for (argument, policy) in [(-1, 2), (2, -1)] {
         let json = queue(&json!({ "x-delivery-limit": argument }), &json!({ "delivery-limit": policy }));
         assert_eq!(
-            max_severity(&json, SOURCE, Target::Routed, 4),
+            max_severity(&json, source(), Target::Routed, 4),
             Some(Severity::Refuse),
             "a limit takes precedence over none"
         );
     }
     let plain = queue(&json!({}), &json!({}));
-    assert_eq!(max_severity(&plain, SOURCE, Target::None, 4), Some(Severity::Refuse), "20 by default");
-    assert_eq!(max_severity(&plain, SOURCE, Target::Routed, 4), None, "20 leaves enough headroom");
+    assert_eq!(max_severity(&plain, source(), Target::None, 4), Some(Severity::Refuse), "20 by default");
+    assert_eq!(max_severity(&plain, source(), Target::Routed, 4), None, "20 leaves enough headroom");
 }
 
 #[test]
 fn invisible_policies_are_a_warning() {
     let mut json = queue(&json!({}), &json!({}));
     json.as_object_mut().unwrap().remove("effective_policy_definition");
-    assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Warn));
+    assert_eq!(max_severity(&json, source(), Target::None, 3), Some(Severity::Warn));
 }
 
 #[test]
 fn finding_names_the_policy_to_change() {
     let json = queue(&json!({}), &json!({ "message-ttl": 5 }));
-    let found = findings(&Queue::new("orders", &json), SOURCE, Target::None, Some(3));
+    let found = findings(&Queue::new("orders", &json), source(), Target::None, Some(3));
     assert!(found[0].fix().contains("policy p") && found[0].fix().contains("message-ttl"), "{}", found[0]);
 }
 

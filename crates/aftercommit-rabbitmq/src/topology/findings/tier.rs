@@ -3,12 +3,14 @@
 use aftercommit_core::Finding;
 use serde_json::{Value, json};
 
+use super::limits::refuse_queue_expiry;
 use super::{Queue, lifetime, unseen_policies};
 use crate::topology::tier::{Tier, return_route};
 
 /// All findings for a retry tier. This crate owns the queue, so its settings must equal those that it is declared with.
 pub(in crate::topology) fn findings(queue: &Queue<'_>, tier: &Tier, source: &str) -> Vec<Finding> {
     let mut findings = lifetime(queue);
+    findings.extend(refuse_queue_expiry(queue));
     if !queue.is_quorum() {
         let what = "it is not a quorum queue: a message can be lost while it returns to the source queue";
         findings.push(Finding::refuse(queue.place(), what, REDECLARE));
