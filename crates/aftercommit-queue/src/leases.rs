@@ -7,9 +7,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::storage::{Claimed, Lease, Token};
+
+/// A claim waits until the prefetch divided by this is free.
+const CLAIMS_PER_PREFETCH: usize = 8;
+
+/// How long it waits for each further slot. The deliveries in flight may all be waiting for something else.
+const NEXT_SLOT_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The lease of one delivery.
 #[derive(Clone, Debug)]
@@ -60,6 +66,17 @@ impl Leases {
 
     pub(crate) async fn wait_for_slot(&self) {
         self.free_slots.notified().await;
+    }
+
+    /// Waits for more free slots while few are free and settlements keep freeing them. Cancel safe.
+    ///
+    /// Each claim costs a commit, and an ordered one reads all of the queue's leases, however few messages it takes.
+    pub(crate) async fn gather_slots(&self) {
+        while self.free_slots() < self.prefetch / CLAIMS_PER_PREFETCH {
+            if timeout(NEXT_SLOT_TIMEOUT, self.wait_for_slot()).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Ends a [`wait_for_slot`](Self::wait_for_slot), because the memory budget has room again.
@@ -142,5 +159,51 @@ impl Leases {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit_core::Message;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const TOKEN: Token = [0; 16];
+
+    fn all_slots_taken() -> Leases {
+        let leases = Leases::new(80, Duration::from_secs(30), false);
+        let claimed = |position| Claimed { position, is_redelivery: false, message: Message::default() };
+        leases.put(TOKEN, (0..80).map(claimed).collect());
+        leases
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn claim_waits_for_more_slots_while_they_are_being_freed() {
+        let leases = all_slots_taken();
+        let settle = async {
+            for position in 0..80 {
+                leases.remove(Lease { position, token: TOKEN });
+                sleep(Duration::from_millis(2)).await;
+            }
+        };
+        let gather = async {
+            leases.gather_slots().await;
+            leases.free_slots()
+        };
+        let ((), gathered) = tokio::join!(settle, gather);
+        assert_eq!(gathered, 10);
+
+        let start = Instant::now();
+        leases.gather_slots().await;
+        assert_eq!(start.elapsed(), Duration::ZERO, "enough slots are free");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn last_slot_is_used_while_the_others_stay_taken() {
+        let leases = all_slots_taken();
+        leases.remove(Lease { position: 0, token: TOKEN });
+        timeout(2 * NEXT_SLOT_TIMEOUT, leases.gather_slots()).await.unwrap();
+        assert_eq!(leases.free_slots(), 1);
     }
 }

@@ -98,6 +98,7 @@ impl QueueSource {
     /// Starts or resumes a fetch and buffers what it claimed. If that is nothing, returns the maximum backoff.
     async fn fetch_more(&mut self, max: usize) -> Option<Duration> {
         if self.fetching.is_none() {
+            self.leases.gather_slots().await;
             self.backoff.begin_poll();
             let limit = self.leases.free_slots().min(max);
             let bytes = self.budget.bytes().map(|_| self.budget.room());

@@ -74,7 +74,8 @@ impl ClaimRows {
 
     /// How many of the ready messages to claim.
     async fn count(&self, conn: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
-        if let Some(reader) = &self.claim.reader {
+        // An ordered source has already ruled out another's leases.
+        if let (Some(reader), None) = (&self.claim.reader, &self.claim.held) {
             let holder: Option<Vec<u8>> =
                 sqlx::query_scalar(ANY_TOKEN).bind(self.queue).fetch_optional(&mut *conn).await?;
             if holder.is_some_and(|token| !token.starts_with(reader)) {
