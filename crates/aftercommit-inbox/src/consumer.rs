@@ -48,7 +48,7 @@ use crate::store::erased::AnyStore;
 /// use aftercommit_inbox::{Consumer, shutdown_signal, typed_fn};
 ///
 /// let orders = Subscription::new("inventory", "orders")?;
-/// Consumer::new(store, typed_fn(reserve_stock)).lanes(2).run(broker, orders, shutdown_signal()).await?;
+/// Consumer::new(store, typed_fn(reserve_stock)).accept_mixed_types().lanes(2).run(broker, orders, shutdown_signal()).await?;
 /// # Ok(()) }
 /// ```
 pub struct Consumer<S: InboxStore> {
@@ -114,7 +114,10 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn batch(store: S, handler: impl BatchHandler<S>) -> Self {
         let handler: Arc<dyn BatchHandler<S>> = Arc::new(handler);
-        Self::with(store, AnyHandler::Batch(Box::new(handler))).max_batch(50)
+        let mut consumer = Self::with(store, AnyHandler::Batch(Box::new(Arc::clone(&handler))));
+        consumer.settings.hooks.ignored_by_handler =
+            Some(Arc::new(move |message| handler.circuit_breaker_ignores(message)));
+        consumer.max_batch(50)
     }
 
     /// Creates a consumer in [lease mode](crate::lease), for a handler whose effect is outside the database. The
@@ -169,10 +172,10 @@ impl<S: InboxStore> Consumer<S> {
     /// use aftercommit_inbox::{Consumer, Lease, leased};
     ///
     /// async fn bill(order: u64, lease: Lease) -> std::io::Result<()> {
-    ///     call_billing(order, lease.consumer().as_str(), lease.idempotency_key()).await
+    ///     call_billing(order, lease.consumer().as_str(), lease.message_id().as_str()).await
     /// }
     ///
-    /// let consumer = Consumer::verified(store, leased(bill));
+    /// let consumer = Consumer::verified(store, leased(bill)).accept_mixed_types();
     /// # }
     /// ```
     #[must_use]

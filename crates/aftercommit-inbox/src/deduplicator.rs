@@ -8,7 +8,7 @@ mod pruning;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::handling::detect_append;
+use aftercommit_core::driver::handling::{Cause, Handling, detect_append};
 use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -119,7 +119,8 @@ impl<S: InboxStore> Shared<S> {
             return Ok(None);
         }
         let call = timeout(remaining(), effect(downcast(session.connection())?));
-        let (called, has_appended) = detect_append(call).await;
+        let handling = Handling::current().caused_by(Some(Cause::transaction(&self.consumer, id)));
+        let (called, has_appended) = detect_append(handling.scope(call)).await;
         match called.map_err(expired)? {
             Ok(value) => {
                 session.prove_and_commit(&self.consumer, &[id]).await?;

@@ -38,6 +38,7 @@ pub mod control {
 /// The record of what is deployed, with which each start compares itself.
 pub mod deployment {
     pub use crate::deployment::announce::{Queues, announce};
+    pub use crate::deployment::choices::{Candidate, Review, Syntax, review};
     pub use crate::deployment::declare::declare;
     pub use crate::deployment::record::{Deployment, Stage};
 }

@@ -79,6 +79,13 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
         true
     }
 
+    /// Whether [`handle`](Self::handle) would do nothing with the message. It is then acknowledged even if the inbox has its id for
+    /// another event type. Default: `false`. A handler that wraps another, and has no effect of its own, should forward it.
+    fn ignores(&self, message: &Message) -> bool {
+        let _ = message;
+        false
+    }
+
     /// Handles a message.
     ///
     /// # Errors
@@ -113,6 +120,12 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
     /// As [`Handler::check_routes`].
     fn check_routes(&self) -> Result<(), ConfigError> {
         Ok(())
+    }
+
+    /// As [`Handler::ignores`].
+    fn ignores(&self, message: &Message) -> bool {
+        let _ = message;
+        false
     }
 
     /// As [`Handler::routes`].

@@ -8,7 +8,6 @@ use aftercommit_core::driver::message::UNREADABLE;
 use aftercommit_core::{ConfigError, ConsumerName, HeaderValue, IdPolicy, Message, MissingId};
 
 use crate::convert::hooks::Hooks;
-use crate::handler::mixed_types::MixedTypes;
 use crate::maintenance::Ticks;
 use crate::rate_limit::RateLimit;
 use crate::retention::Pruning;
@@ -39,10 +38,8 @@ pub(crate) struct Settings {
     pub(crate) second_inbox: Option<ConsumerName>,
     /// The name under which sequences are stored, if the source has replaced a queue on another broker.
     pub(crate) original_source: Option<String>,
-    /// Whether it warns if a handler without routes gets several event types. `None` leaves that to a service.
-    pub(crate) checks_types: Option<bool>,
-    /// Set at startup, if it does.
-    pub(crate) mixed_types: Option<Arc<MixedTypes>>,
+    /// Whether a typed handler may run without a router.
+    pub(crate) accepts_mixed_types: bool,
     pub(crate) rebuild_obstacle: Option<String>,
     pub(crate) hooks: Hooks,
     pub(crate) ordered_keyless: bool,
@@ -84,8 +81,7 @@ impl Default for Settings {
             id_function: None,
             second_inbox: None,
             original_source: None,
-            checks_types: None,
-            mixed_types: None,
+            accepts_mixed_types: false,
             rebuild_obstacle: None,
             hooks: Hooks::default(),
             ordered_keyless: false,

@@ -87,6 +87,10 @@ impl Broker for Kafka {
         PRODUCT
     }
 
+    fn is_always_ordered(&self) -> bool {
+        true
+    }
+
     fn identity(&self) -> BrokerIdentity {
         BrokerIdentity::new(PRODUCT, self.cluster_id.iter().map(|id| format!("cluster {id}")).collect())
     }

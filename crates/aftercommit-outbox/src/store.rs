@@ -136,8 +136,8 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// order. It returns less than the limits allow only if it found nothing else to claim.
     ///
     /// For ordered destinations, an aggregate's first unpublished event is returned with the unleased events directly
-    /// behind it. While the first is leased, none of them is returned. The same holds separately for an aggregate's events
-    /// without a sequence, in insertion order; those that were refused neither wait nor block.
+    /// behind it. While the first is leased, waits for a retry or has failed, none of them is returned. Events with and without
+    /// a sequence have one [order](crate::driver::publish_order).
     async fn claim(
         &self,
         token: &Token,

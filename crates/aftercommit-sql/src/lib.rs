@@ -69,6 +69,8 @@ pub mod driver;
 mod durability;
 mod encode;
 #[cfg(feature = "_database")]
+mod event_versions;
+#[cfg(feature = "_database")]
 mod executor;
 #[cfg(feature = "_database")]
 mod facts;
@@ -100,6 +102,8 @@ mod outbox_sql;
 pub mod pgqueue;
 #[cfg(feature = "_database")]
 mod progress;
+#[cfg(feature = "_database")]
+mod records;
 mod repeated;
 #[cfg(feature = "_database")]
 mod retention;

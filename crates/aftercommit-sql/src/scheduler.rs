@@ -139,7 +139,7 @@ fn within(rows: &[Row], bytes: usize) -> &[Row] {
     last.map_or(rows, |last| &rows[..=last])
 }
 
-/// An event whose id is already in the outbox is kept as a failed one with a new id, so that it neither is lost nor blocks the others.
+/// An event whose id is already in the outbox is kept as a failed one with a new id, so that it neither is lost nor stops the move.
 fn move_sql(dialect: &Dialect, rows: &[Row]) -> String {
     let positions =
         |is_taken| list(rows.iter().filter(|row| row.is_true(2) == is_taken).filter_map(|row| row.int(0)));

@@ -225,6 +225,12 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
         Some(self.mapping.describe_routes())
     }
 
+    fn ignores(&self, message: &Message) -> bool {
+        let is_skipped = |route: &usize| self.mapping.routes[*route].is_skipped();
+        converter::read(&self.mapping, message)
+            .is_ok_and(|read| read.mapped.route.as_ref().is_ok_and(is_skipped))
+    }
+
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
         self.mapping.route_of_version(event_type, version).is_ok()
     }

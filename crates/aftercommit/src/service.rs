@@ -155,7 +155,7 @@ impl<S: InboxStore + Clone> Service<S> {
     /// Adds the consumer that `build` creates on this service's store, in any mode and with any settings. Its own retention or
     /// [pruning](Consumer::prune) replaces the service's.
     pub fn consumer_with(mut self, subscription: Subscription, build: impl FnOnce(S) -> Consumer<S>) -> Self {
-        let consumer = build(self.parts.store.clone()).warn_of_mixed_types();
+        let consumer = build(self.parts.store.clone());
         let definition = Definition::Built(Box::new(consumer));
         self.parts.consumers.push(Member { subscriptions: vec![subscription], definition });
         self

@@ -92,7 +92,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     if !has_routes {
         refuse_unused(&ROUTE_KEYS.map(|key| root.get(key)))?;
     }
-    let tables = root.read("on", Entry::entries)?.unwrap_or_default();
+    let tables = root.read("on", super::routes::tables)?.unwrap_or_default();
     let routes = routes(&tables, syntax(database_option, root.get("database").as_ref()))?;
     let endpoint_keys = ENDPOINT_KEYS.map(|key| root.get(key));
     let posting = posting(&tables, &endpoint_keys, root.get("verify"), root.get("lease"))?;

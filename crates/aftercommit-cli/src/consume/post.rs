@@ -88,7 +88,8 @@ struct Routes {
 impl Routes {
     /// The mapping's converter has set the message's type.
     fn endpoint(&self, message: &Message) -> Result<Option<&Endpoint>, Failure> {
-        let route = self.mapping.route(message.event_type.as_deref()).map_err(Failure::poison)?;
+        let version = message.schema_version.as_deref();
+        let route = self.mapping.route_of_version(message.event_type.as_deref(), version).map_err(Failure::poison)?;
         Ok(self.endpoints[route].as_ref())
     }
 }
@@ -105,8 +106,8 @@ impl<S: InboxStore> LeaseHandler<S> for Routes {
         Some(self.mapping.describe_routes())
     }
 
-    fn has_route(&self, event_type: Option<&str>, _version: Option<&str>) -> bool {
-        self.mapping.route(event_type).is_ok()
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.mapping.route_of_version(event_type, version).is_ok()
     }
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {

@@ -34,20 +34,11 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// States that the handler is meant for every event type. Otherwise a `Service` warns when it passes a second type to a handler
-    /// that is no router.
+    /// States that a typed handler without a router, such as [`typed_fn`](crate::typed_fn) or [`leased`](crate::leased), is meant for
+    /// every message of its source, whatever its event type and version. Otherwise the consumer refuses to start with such a handler.
     #[must_use]
     pub const fn accept_mixed_types(mut self) -> Self {
-        self.settings.checks_types = Some(false);
-        self
-    }
-
-    /// Enables that warning unless the consumer [accepts mixed types](Self::accept_mixed_types), as a `Service` does. Default: off.
-    #[must_use]
-    pub const fn warn_of_mixed_types(mut self) -> Self {
-        if self.settings.checks_types.is_none() {
-            self.settings.checks_types = Some(true);
-        }
+        self.settings.accepts_mixed_types = true;
         self
     }
 

@@ -20,7 +20,6 @@ use crate::deployment::has_inbox;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
 use crate::error::ConsumerError;
 use crate::failures::Storage;
-use crate::handler::mixed_types::MixedTypes;
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
@@ -158,6 +157,7 @@ async fn start(
     broker: Arc<dyn Broker>,
     mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
+    consumer.mode.check_routes(consumer.settings.accepts_mixed_types)?;
     check_distinct(&subscriptions)?;
     subscriptions.iter().try_for_each(|subscription| check_failure_storage(&*broker, subscription))?;
     if consumer.mode.is_verified() && subscriptions.iter().any(Subscription::has_failures_at_broker) {
@@ -178,9 +178,6 @@ async fn start(
         consumer.settings.max_retry_after = consumer.settings.max_retry_after.min(retention.age / 2);
     }
     let routes = consumer.mode.routes();
-    if routes.is_none() && consumer.settings.checks_types == Some(true) {
-        consumer.settings.mixed_types = Some(Arc::new(MixedTypes::new(consumer.mode.is_leased())));
-    }
     let mut startup = Startup::begin(&consumer, &*broker, &subscriptions).await?;
     consumer.settings.ticks = Ticks(consumer.store.shared_state().first_tick);
     let sessions = Sessions::new(&*consumer.store, !consumer.mode.is_leased());

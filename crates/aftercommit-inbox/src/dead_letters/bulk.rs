@@ -328,7 +328,7 @@ impl Run<'_> {
 fn fingerprint(dead_letter: &DeadLetter, message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &dead_letter.message_id {
-        Some(id) => id.hash(&mut hasher),
+        Some(id) => (id, &dead_letter.event_type).hash(&mut hasher),
         None => (&message.body, &message.key).hash(&mut hasher),
     }
     hasher.finish()

@@ -59,7 +59,7 @@ impl DeadLetter {
         let number = |value: &HeaderValue| value.as_i64().or_else(|| value.as_str()?.parse().ok());
         Self {
             message_id: message_id(message),
-            event_type: of_message(&message.event_type).or_else(|| field(header::EVENT_TYPE)),
+            event_type: field(header::EVENT_TYPE).or_else(|| of_message(&message.event_type)),
             aggregate_id: of_message(&message.aggregate_id).or_else(|| field(header::AGGREGATE_ID)),
             key: message.key.as_deref().map(<[u8]>::to_vec),
             ordering_key: ordering_key::of(message).map(Vec::from),

@@ -91,6 +91,10 @@ where
         !self.form.takes(message).unwrap_or(false)
     }
 
+    fn ignores(&self, message: &Message) -> bool {
+        self.form.takes(message).is_ok_and(|is_taken| !is_taken)
+    }
+
     fn routes(&self) -> Option<Vec<String>> {
         Some(self.form.routes.describe())
     }

@@ -27,6 +27,7 @@ erased_trait! {
     /// A [`Handler`] without the type of its store.
     trait AnySingleHandler: Send + Sync;
     impl<S: InboxStore> for Arc<dyn Handler<S>> {
+        fn ignores(&self, message: &Message) -> bool { (**self).ignores(message) }
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
         fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
         fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }
@@ -43,6 +44,7 @@ erased_trait! {
     /// A [`BatchHandler`] without the type of its store.
     trait AnyBatchHandler: Send + Sync;
     impl<S: InboxStore> for Arc<dyn BatchHandler<S>> {
+        fn ignores(&self, message: &Message) -> bool { (**self).ignores(message) }
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
         fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
         fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }

@@ -168,6 +168,10 @@ impl<S: InboxStore> Handler<S> for Router<S> {
         }
     }
 
+    fn ignores(&self, message: &Message) -> bool {
+        self.0.find(message).is_ok_and(|found| found.handler().is_none_or(|handler| handler.ignores(message)))
+    }
+
     fn routes(&self) -> Option<Vec<String>> {
         Some(self.0.describe())
     }

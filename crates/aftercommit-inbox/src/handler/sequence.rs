@@ -207,6 +207,10 @@ where
         self.handler.routes()
     }
 
+    fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> {
+        self.handler.check_routes()
+    }
+
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
         self.handler.has_route(event_type, version)
     }

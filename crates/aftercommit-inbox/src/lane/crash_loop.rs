@@ -154,9 +154,6 @@ impl Lane {
             return Err(poison(error.clone()));
         }
         self.context.settings.check_body(&job.message).map_err(poison)?;
-        if let Some(types) = &self.context.settings.mixed_types {
-            types.observe(&self.context.consumer, &job.message);
-        }
         match catch(|| self.mode.decode(&job.message)) {
             Ok(decoded) => decoded.map_err(Failed::from),
             Err(panic) => Err(poison(format!("decoding panicked: {panic}"))),

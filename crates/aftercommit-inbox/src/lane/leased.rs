@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::handling::idempotency_key;
 use aftercommit_core::driver::{Next, chain, inert, trace};
 use aftercommit_core::{FailureClass, StoreError};
 use tokio::time::{Instant, sleep};
@@ -88,14 +89,18 @@ impl Lane {
         match acquisition {
             Acquisition::Done => Err(Verdict::Duplicate),
             Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
-            Acquisition::Granted { attempt, taken_from } => {
+            Acquisition::Granted { attempt, taken_from, has_bare_key } => {
                 let has_succeeded =
                     self.mode.is_verified() && taken_from.as_deref().is_some_and(is_unverified);
                 if let Some(holder) = taken_from {
                     tracing::warn!(consumer = %self.context.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
                     self.context.metrics.takeovers.increment(1);
                 }
-                let grant = Grant { key, attempt, duration: self.context.settings.lease, requested_at };
+                // A verified callee may write the key to the inbox record, which is looked up by the message id.
+                let is_bare = has_bare_key || self.mode.is_verified();
+                let idempotency_key = if is_bare { key.id.clone() } else { idempotency_key(&key.consumer, &key.id) };
+                let duration = self.context.settings.lease;
+                let grant = Grant { key, attempt, idempotency_key, duration, requested_at };
                 self.held = Some(hold(leasing, grant, job));
                 if has_succeeded {
                     return Err(self.await_record(job, Verdict::Duplicate).await);
@@ -134,7 +139,8 @@ impl Lane {
             let key = Arc::clone(&lease.key);
             let attempt = lease.attempt;
             let duration = self.context.settings.lease;
-            let grant = Grant { key, attempt, duration, requested_at: Instant::now() };
+            let idempotency_key = lease.idempotency_key.clone();
+            let grant = Grant { key, attempt, idempotency_key, duration, requested_at: Instant::now() };
             match leasing.store.renew_lease(&grant.key, duration).await {
                 Ok(is_held) => {
                     self.connection.stop_trying();

@@ -133,7 +133,7 @@ impl Lane {
         if failed.is_caused_by::<Throttled>() && !failed.broke_transaction {
             return Some(Reason::Uncounted(failed));
         }
-        if context.settings.breaker.selection.selects(&failed) {
+        if context.settings.breaker.selects(job, &failed) {
             failed.is_provisional = self.is_source_quiet(job).await;
             let is_counted = self.context.dispatch.update(|scheduler, now| {
                 if failed.is_provisional {

@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 
-use aftercommit_core::driver::handling::{Handling, detect_append};
+use aftercommit_core::driver::handling::{Cause, Handling, detect_append};
 use aftercommit_core::driver::trace;
 use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId};
 use tokio::time::Instant;
@@ -192,7 +192,11 @@ impl Transaction<'_> {
             let span =
                 if self.has_span { Span::current() } else { trace::process(product, subscription, messages) };
             let call = self.handler.call(session.connection(), messages, settings.deadline);
-            let call = Handling::new(messages, jobs[claimed[0]].is_rebuilt).scope(call);
+            // A batch handler's ids would depend on the batch, and a generated message id changes on redelivery.
+            let first = &jobs[claimed[handled.len()]];
+            let has_stable_cause = !self.handler.is_batch() && first.generated_key.is_none();
+            let cause = has_stable_cause.then(|| Cause::transaction(&self.context.consumer, &first.id));
+            let call = Handling::new(messages, jobs[claimed[0]].is_rebuilt).caused_by(cause).scope(call);
             let result = tokio::select! {
                 biased;
                 result = in_span(&span, call) => result,

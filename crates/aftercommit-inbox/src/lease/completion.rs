@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::handling::{Handling, detect_append};
+use aftercommit_core::driver::handling::{Cause, Handling, detect_append};
 use aftercommit_core::{Failure, Message, erased_trait};
 use async_trait::async_trait;
 
@@ -105,7 +105,9 @@ erased_trait! {
             let renewal = Arc::clone(&held.renewal);
             Box::pin(async move {
                 let call = self.handler.handle(&lease);
-                let (output, has_appended) = detect_append(Handling::new(&[lease.message()], false).scope(call)).await;
+                let cause = Cause::lease(lease.consumer(), lease.message_id());
+                let handling = Handling::new(&[lease.message()], false).caused_by(Some(cause));
+                let (output, has_appended) = detect_append(handling.scope(call)).await;
                 // The handler has appended in a transaction of its own, which has ended.
                 if has_appended {
                     self.store.wake_relays();

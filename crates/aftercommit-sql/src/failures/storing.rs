@@ -1,6 +1,6 @@
 //! The SQL of `FailureSession`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
@@ -13,6 +13,7 @@ use super::changed_keys::{ChangedKeys, NEWEST};
 use super::keys::{blocking_dead_letter, has_waiting, key_ids, passes_dead_letters, reschedule};
 use super::{auto_replays, envelope, successors, triggers};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
+use crate::records;
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
 const MAX_HISTORY: usize = 32_000;
@@ -69,12 +70,14 @@ impl Columns {
         dialect: &Dialect,
         attempt: &Attempt,
         is_tracked: bool,
+        is_blocking: bool,
         is_provisional: bool,
     ) {
         let Attempt { class, error, failures, .. } = attempt;
         let at = failures.last_at.format(&Rfc3339).ok();
         let mut entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
         entry[successors::IS_TRACKED] = is_tracked.into();
+        entry[successors::IS_BLOCKING] = is_blocking.into();
         if is_provisional {
             entry[IS_PROVISIONAL] = true.into();
         }
@@ -97,6 +100,9 @@ impl Columns {
         let has_attempt = self.columns.iter().any(|(column, _)| *column == "attempts");
         list(self.columns.iter().map(|(column, new)| match *column {
             "first_failed_at" if !has_attempt => format!("{column} = coalesce({{failures}}.{column}, {new})"),
+            "history" if !has_attempt => {
+                format!("history = CASE WHEN {length} = 0 THEN {new} ELSE {{failures}}.history END")
+            }
             "history" => format!(
                 "history = substr({{failures}}.history, CASE WHEN {length} > {MAX_HISTORY} THEN {length} - {MAX_HISTORY} ELSE 1 END) || {new}"
             ),
@@ -151,13 +157,19 @@ pub(crate) async fn store(
     columns.bind("route_version", route_version);
     let is_provisional_with_key = triggers::is_provisional_with_key(record, transition);
     columns.set("blocks_key", is_provisional_with_key && scope.blocks_keys);
+    let is_tracked = scope.blocks_keys && gap.is_none();
     if let Some(attempt) = &transition.attempt {
         let is_provisional = transition.trigger == Some(Trigger::Traffic);
-        columns.attempt(dialect, attempt, scope.blocks_keys && gap.is_none(), is_provisional);
+        columns.attempt(dialect, attempt, is_tracked, scope.dead_letters_block, is_provisional);
     } else if let Some(error) = &transition.error {
         columns.set("first_failed_at", dialect.clock.now);
         columns.set("last_failed_at", dialect.clock.now);
         columns.error(FailureClass::Transient, error);
+        if is_tracked {
+            // An operator may dead-letter it before it spends an attempt.
+            let start = successors::start_of_tracking(scope.dead_letters_block);
+            columns.bind("history", Value::text(start + "\n"));
+        }
     }
     let assignments = columns.assignments(dialect);
     let sql = if let Some(row) = row {
@@ -263,24 +275,23 @@ pub(crate) async fn append(
         return Ok(true);
     };
     let is_blocked_elsewhere = ChangedKeys::lock(scope).await.is_some_and(|changed| changed.blocks(key));
-    let ids = records.iter().filter_map(|record| record.message_id.as_ref());
+    let ids: Vec<&MessageId> = records.iter().filter_map(|record| record.message_id.as_ref()).collect();
     // A duplicate could otherwise wait until its inbox record is pruned.
     let sql = format!(
-        "{}; SELECT {is_blocked_elsewhere} OR {}, {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
+        "{}; SELECT {is_blocked_elsewhere} OR {}, {}; {}",
         lock_key(dialect, scope, key, partition, None, None),
         is_blocked(dialect, scope, &format!("'{key}'")),
         successors::awaiting(dialect, &format!("'{key}'")),
-        (dialect.text)(scope.consumer.as_str()),
-        list(ids.map(|id| (dialect.text)(id.as_str()))),
-        dialect.record(),
+        dialect.select_recorded(&scope.consumer, &ids),
     );
     let found = db.write(CALL, &sql, &[]).await?;
-    let handled: HashSet<_> = found.iter().skip(1).filter_map(|row| row.text(0)).collect();
-    let new = Vec::from_iter(
-        records
-            .iter()
-            .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
-    );
+    let handled: HashMap<_, _> =
+        found.iter().skip(1).filter_map(records::decode).map(|handled| (handled.id.clone(), handled)).collect();
+    let is_duplicate = |record: &Record| {
+        let handled = record.message_id.as_ref().and_then(|id| handled.get(id));
+        handled.is_some_and(|handled| handled.matches(record.event_type.as_deref()))
+    };
+    let new: Vec<&Record> = records.iter().filter(|record| !is_duplicate(record)).collect();
     if let Some(dead_letter) = found.first().and_then(|key| key.int(1)) {
         successors::record_arrived(db, dead_letter, &new).await?;
     }

@@ -8,9 +8,10 @@ use std::collections::HashSet;
 use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{KeyId, Record};
+use aftercommit_inbox::driver::store::InboxRecord;
 
 use super::keys::{IN_ORDER, first_waiting};
-use crate::executor::{Dialect, Executor, list};
+use crate::executor::{Dialect, Executor, Row, list};
 
 const CALL: &str = "recording the message that follows a dead letter";
 
@@ -62,7 +63,8 @@ pub(super) async fn record_arrived(
     let Some(next) = unhandled.iter().find(|record| !stored.contains(&record.fingerprint)) else {
         return Ok(());
     };
-    let sql = record(db.dialect(), dead_letter, next.message_id.as_ref().map(MessageId::as_str));
+    let successor = next.message_id.clone().map(|id| InboxRecord::new(id, next.event_type.as_deref()));
+    let sql = record(db.dialect(), dead_letter, successor);
     db.write(CALL, &sql, &[]).await.map(drop)
 }
 
@@ -73,15 +75,15 @@ pub(super) async fn record_waiting(db: &mut dyn Executor, keys: &[KeyId]) -> Res
     }
     let dialect = db.dialect();
     let wanted = dialect.rows(keys.iter().map(|key| (dialect.text)(&key.to_string())));
-    let [row, message] =
-        ["id", "message_id"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
+    let [row, message, event_type] =
+        ["id", "message_id", "event_type"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
     let find = format!(
-        "WITH w (wanted) AS ({wanted}) SELECT {}, ({row}), ({message}) FROM w",
+        "WITH w (wanted) AS ({wanted}) SELECT {}, ({row}), ({message}), ({event_type}) FROM w",
         awaiting(dialect, "w.wanted")
     );
     let found = db.write(CALL, &find, &[]).await?;
     let behind = found.iter().filter(|row| row.int(0) < row.int(1));
-    let sql = Vec::from_iter(behind.filter_map(|row| Some(record(dialect, row.int(0)?, row.text(2)))));
+    let sql = Vec::from_iter(behind.filter_map(|row| Some(record(dialect, row.int(0)?, successor(row, 2)))));
     if sql.is_empty() { Ok(()) } else { db.write(CALL, &sql.join("; "), &[]).await.map(drop) }
 }
 
@@ -93,23 +95,31 @@ pub(super) async fn record_all(
     key: KeyId,
 ) -> Result<(), StoreError> {
     let dialect = db.dialect();
-    let find = first_waiting(dialect, "id, message_id", &format!("'{key}'"), IN_ORDER, MAX_UNORDERED);
+    let find = first_waiting(dialect, "id, message_id, event_type", &format!("'{key}'"), IN_ORDER, MAX_UNORDERED);
     let found = db.write(CALL, &find, &[]).await?;
     let later = found.iter().filter(|row| row.int(0) > Some(dead_letter));
-    let mut sql = Vec::from_iter(later.map(|row| record(dialect, dead_letter, row.text(1))));
+    let mut sql = Vec::from_iter(later.map(|row| record(dialect, dead_letter, successor(row, 1))));
     // A successor without an id stands for the unknown ones.
     sql.extend((found.len() == MAX_UNORDERED).then(|| record(dialect, dead_letter, None)));
     if sql.is_empty() { Ok(()) } else { db.write(CALL, &sql.join("; "), &[]).await.map(drop) }
 }
 
-fn record(dialect: &Dialect, dead_letter: i64, successor: Option<&str>) -> String {
+/// Decodes a message's id in this column, and its event type in the next.
+fn successor(row: &Row, column: usize) -> Option<InboxRecord> {
+    Some(InboxRecord::new(MessageId::new(row.text(column)?).ok()?, row.text(column + 1)))
+}
+
+fn record(dialect: &Dialect, dead_letter: i64, successor: Option<InboxRecord>) -> String {
     format!("UPDATE {{failures}} SET {} WHERE id = {dead_letter}", assignment(dialect, successor))
 }
 
 /// Adds a successor to a row's history. `None` is an unknown one.
-pub(super) fn assignment(dialect: &Dialect, successor: Option<&str>) -> String {
+pub(super) fn assignment(dialect: &Dialect, successor: Option<InboxRecord>) -> String {
     let mut item = HistoryItem::action(FOLLOWED);
-    item.successor = successor.map(str::to_owned);
+    if let Some(successor) = successor {
+        item.successor = Some(successor.id.to_string());
+        item.successor_type = successor.event_type;
+    }
     let line = (dialect.text)(&format!("{}\n", serde_json::json!(item)));
     format!("history = history || {line}")
 }

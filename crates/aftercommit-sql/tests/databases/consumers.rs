@@ -101,6 +101,7 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
         })
     });
     let running = Consumer::leased(AnyStore::full(database.store.clone()), handler)
+        .accept_mixed_types()
         .start(broker, subscription)
         .await
         .unwrap();

@@ -73,7 +73,7 @@ async fn run(
     )
     .await;
     harness.send(messages.iter().map(|&(id, body)| Message::new(body).with_id(id).with_type(id))).await;
-    let running = harness.start(consumer(database.other_store().await)).await;
+    let running = harness.start(consumer(database.other_store().await).accept_mixed_types()).await;
     let rows = Vec::from_iter((dead_letters > 0).then_some((State::Dead, dead_letters as u64)));
     harness.expect(messages.len() - dead_letters, &rows).await;
     stop(running).await;

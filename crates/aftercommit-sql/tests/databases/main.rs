@@ -36,6 +36,7 @@ mod relay_readiness;
 mod repairs;
 mod repeated;
 mod retention;
+mod reused_ids;
 mod roles;
 mod routes;
 mod scheduled;

@@ -101,6 +101,10 @@ impl BatchHandler<MySqlInbox> for Batched {
         self.0.routes()
     }
 
+    fn ignores(&self, message: &Message) -> bool {
+        self.0.ignores(message)
+    }
+
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
         self.0.has_route(event_type, version)
     }

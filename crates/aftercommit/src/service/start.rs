@@ -284,8 +284,7 @@ impl<S: InboxStore + Clone> Parts<S> {
         let required_queues: Vec<_> = routes.iter().map(|route| &route.source).collect();
         tracing::info!(
             ?required_queues,
-            "the relay publishes each event to {} at least once; only events with a sequence can keep their \
-             order after a failed publish",
+            "the relay publishes each event to {} at least once, by default in its aggregate's order",
             broker.product()
         );
         Ok(Some(running))

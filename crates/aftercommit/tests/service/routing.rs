@@ -1,4 +1,4 @@
-//! Routing by event type in both modes, and the warnings for a function that gets too much or nothing.
+//! Routing by event type in both modes, and the refusal of a function that would get too much or nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -8,8 +8,8 @@ use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox};
 use aftercommit::{
-    Consumer, Event, EventType, Failure, Handled, Lease, LeaseRouter, Message, RetryPolicy, Router, Service,
-    Subscription, leased, raw_batch_fn,
+    Consumer, Event, EventType, Failure, Handled, Lease, LeaseRouter, RetryPolicy, Router, Service,
+    Subscription, event_batch_fn, leased, typed_batch_fn, typed_fn,
 };
 use serde::{Deserialize, Serialize};
 use test_support::logs;
@@ -127,36 +127,50 @@ async fn ignored_events_do_not_hide_an_outage_from_the_circuit_breaker() {
     .await;
 }
 
+/// The error with which the service refuses this consumer.
+async fn refusal(it: &Fixture, build: impl FnOnce(SqliteInbox) -> Consumer<SqliteInbox>) -> String {
+    let running = it.service().consumer_with(orders("refused"), build).run();
+    let ended = tokio::time::timeout(Duration::from_secs(30), running).await.expect("it has started");
+    format!("{:#}", anyhow::Error::from(ended.unwrap_err()))
+}
+
+async fn call_api(_: Placed, _: Lease) -> anyhow::Result<()> {
+    Ok(())
+}
+
+async fn ship_all(db: &mut SqliteConnection, orders: &[&Placed]) -> anyhow::Result<Vec<Handled>> {
+    for order in orders {
+        note(db, format!("shipped {}", order.0)).await?;
+    }
+    Ok(vec![Handled::Applied; orders.len()])
+}
+
 #[tokio::test]
-async fn handler_without_a_router_gets_every_type_with_one_warning() {
-    async fn any_order(_: Placed, _: Lease) -> Result<Handled, Failure> {
-        Ok(Handled::Applied)
-    }
-    async fn batch(_: &mut SqliteConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
-        Ok(vec![Handled::Applied; messages.len()])
-    }
-    logs::capture();
+async fn typed_handler_without_a_router_is_refused() {
     let it = shop().await;
-    let service = it
-        .service()
-        .consumer_with(orders("untyped-lease"), |store| Consumer::leased(store, leased(any_order)))
-        .consumer_with(orders("untyped-batch"), |store| Consumer::batch(store, raw_batch_fn(batch)))
-        .consumer_with(orders("untyped-audit"), |store| {
-            Consumer::batch(store, raw_batch_fn(batch)).accept_mixed_types()
-        });
-    let count = "SELECT count(*) || '' FROM inbox_messages";
-    let warnings = |consumer| logs::count(&["WARN", consumer, "passes both placed and refunded"]);
+    for (error, fix) in [
+        (refusal(&it, |store| Consumer::leased(store, leased(call_api))).await, "LeaseRouter::event"),
+        (refusal(&it, |store| Consumer::batch(store, typed_batch_fn(ship_all))).await, "event_batch_fn"),
+        (refusal(&it, |store| Consumer::new(store, typed_fn(mail))).await, "Router::event"),
+    ] {
+        assert!(error.contains(fix) && error.contains("accept_mixed_types"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn batch_function_gets_only_its_event_type() {
+    let it = shop().await;
+    let handler = event_batch_fn(ship_all).ignore::<Refunded>();
+    let service = it.service().consumer_with(orders("shipping"), |store| Consumer::batch(store, handler));
     while_running(service.relay(), async {
-        append(&it, "a", Placed(1)).await;
+        append(&it, "a", Refunded(1)).await;
         append(&it, "b", Placed(2)).await;
-        it.wait_for_rows(count, &["6"]).await;
-        assert_eq!(warnings("untyped-"), 0);
-        append(&it, "c", Refunded(1)).await;
-        append(&it, "d", Refunded(2)).await;
-        it.wait_for_rows(count, &["12"]).await;
+        append(&it, "c", Paid(3)).await;
+        it.wait_for_rows(APPLIED, &["shipping a", "shipping b"]).await;
+        it.wait_for_rows(STORED, &["shipping c dead"]).await;
     })
     .await;
-    assert_eq!(["untyped-lease", "untyped-batch", "untyped-audit"].map(warnings), [1, 1, 0]);
+    it.wait_for_rows(EFFECTS, &["shipped 2"]).await;
 }
 
 #[tokio::test]
@@ -195,16 +209,16 @@ async fn mail(db: &mut SqliteConnection, order: &Placed) -> Result<(), Failure> 
 }
 
 #[tokio::test]
-async fn replaced_function_is_named_at_startup() {
-    logs::capture();
+async fn second_function_for_one_type_is_refused() {
     let it = shop().await;
-    let service = it.service().consumer(orders("shipping"), Router::new().event(ship).event(mail));
-    while_running(service.relay(), async {
-        assert_eq!(logs::count(&["WARN", "never calls service::routing::ship", "routing::mail", "also"]), 1);
-        append(&it, "a", Placed(1)).await;
-        it.wait_for_rows(EFFECTS, &["mailed 1"]).await;
-    })
-    .await;
+    let router = Router::new().event(ship).event(mail);
+    let error = refusal(&it, |store| Consumer::new(store, router).accept_mixed_types()).await;
+    for part in ["routing::mail would replace service::routing::ship for placed version 1", "Router::also"] {
+        assert!(error.contains(part), "{error}");
+    }
+    let router = LeaseRouter::new().event(call_api).event(call_api);
+    let error = refusal(&it, |store| Consumer::leased(store, router)).await;
+    assert!(error.contains("would replace") && error.contains("its own consumer"), "{error}");
 }
 
 #[tokio::test]

@@ -109,7 +109,7 @@ async fn kafka() -> Result<(), BoxError> {
     let owner = connect(&format!("kafka://{}", node.bootstrap())).await?;
     owner.declare(&subscription).await?;
     publish(&*owner, &to, &["flaky", "broken", "healthy"]).await?;
-    let reader = connect(&format!("kafka://reader:reader@{}", node.secured(Security::Sasl).unwrap())).await?;
+    let reader = connect(&format!("kafka://reader:reader@{}?security.protocol=sasl_plaintext", node.secured(Security::Sasl).unwrap())).await?;
     let denied = reader.declare(&Subscription::new("billing", "orders")?).await;
     assert!(matches!(denied, Err(BrokerError::Denied { .. })), "{denied:?}");
 

@@ -4,6 +4,7 @@ use aftercommit_core::MessageId;
 use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_inbox::driver::dead_letters::{HistoryItem, Objection};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Trigger};
+use aftercommit_inbox::driver::store::InboxRecord;
 
 use super::{keys, table};
 use crate::engine::Engine;
@@ -21,7 +22,7 @@ pub(super) fn awaiting(db: &Engine, key: KeyId) -> Option<i64> {
 pub(super) fn record_arrived(db: &mut Engine, key: KeyId, unhandled: &[Record]) -> Executed {
     let next = unhandled.iter().find(|record| !db.failures_by_fingerprint.contains(&record.fingerprint));
     let Some((id, next)) = awaiting(db, key).zip(next) else { return Ok(()) };
-    record(db, id, next.message_id.as_ref().map(ToString::to_string))
+    record(db, id, next.message_id.clone().map(|id| InboxRecord::new(id, next.event_type.as_deref())))
 }
 
 pub(super) fn record_waiting(db: &mut Engine, key: KeyId) -> Executed {
@@ -29,14 +30,18 @@ pub(super) fn record_waiting(db: &mut Engine, key: KeyId) -> Executed {
     let Some((id, next)) = awaiting(db, key).zip(first).filter(|(id, next)| *id < next.id) else {
         return Ok(());
     };
-    let successor = next.message_id.as_ref().map(ToString::to_string);
+    let successor = as_successor(next);
     record(db, id, successor)
 }
 
 pub(super) fn record_all(db: &mut Engine, dead_letter: i64, key: KeyId) -> Executed {
     let later = keys::waiting(db, key, keys::Order::Sequence).into_iter().filter(|row| row.id > dead_letter);
-    let ids = Vec::from_iter(later.map(|row| row.message_id.as_ref().map(ToString::to_string)));
+    let ids = Vec::from_iter(later.map(as_successor));
     ids.into_iter().try_for_each(|id| record(db, dead_letter, id))
+}
+
+fn as_successor(row: &FailureRow) -> Option<InboxRecord> {
+    Some(InboxRecord::new(row.message_id.clone()?, row.event_type.as_deref()))
 }
 
 fn successors(row: &FailureRow) -> impl Iterator<Item = &str> {
@@ -59,13 +64,15 @@ pub(super) fn objection(db: &Engine, row: &FailureRow) -> Option<Objection> {
     row.ordering_key.as_deref().filter(|key| keyless_partition(key).is_none())?;
     let dead =
         Vec::from_iter(table::rows_of(db, row.key_id).filter(|it| !it.is_waiting() && it.id >= row.id));
-    let is_applied =
-        |id: &str| MessageId::new(id).is_ok_and(|id| db.records.contains(&(row.consumer.clone(), id)));
+    let is_applied = |item: &HistoryItem| {
+        let id = item.successor.as_deref().and_then(|id| MessageId::new(id).ok());
+        id.is_some_and(|id| db.has_record(&(row.consumer.clone(), id), item.successor_type.as_deref()))
+    };
     let is_stored = |id: &str| {
         let mut copies = table::rows_of(db, row.key_id).filter(|it| it.message_id_text() == id);
         copies.any(|it| !it.is_waiting() || has_none(it))
     };
-    if dead.iter().flat_map(|it| successors(it)).any(is_applied) {
+    if dead.iter().flat_map(|it| &it.history).any(is_applied) {
         return Some(Objection::Overtaken);
     }
     let is_unknown = |it: &&FailureRow| !is_complete(it) || successors(it).any(|id| !is_stored(id));
@@ -76,10 +83,13 @@ fn has_none(row: &FailureRow) -> bool {
     row.history.iter().all(|item| item.action.as_deref() != Some(FOLLOWED))
 }
 
-pub(super) fn record(db: &mut Engine, dead_letter: i64, successor: Option<String>) -> Executed {
+pub(super) fn record(db: &mut Engine, dead_letter: i64, successor: Option<InboxRecord>) -> Executed {
     let Some(mut row) = db.failures.lock(&dead_letter)? else { return Ok(()) };
     let mut item = HistoryItem::action(FOLLOWED);
-    item.successor = successor;
+    if let Some(successor) = successor {
+        item.successor = Some(successor.id.to_string());
+        item.successor_type = successor.event_type;
+    }
     row.history.push(item);
     table::put(db, row)
 }

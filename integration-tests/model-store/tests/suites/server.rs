@@ -132,9 +132,9 @@ async fn deadlock_aborts_one_transaction_after_a_second(_: &Database, store: &Mo
 
 async fn claim_ahead_that_times_out_keeps_the_commit(database: &Database, store: &ModelStore) {
     let (mut session, _holder) = (claim(store, &["1"]).await.unwrap(), claim(store, &["3"]).await.unwrap());
-    assert!(session.commit_and_claim(&billing(), &[&id("1")], &mut || Some(id("2"))).await.unwrap());
+    assert!(session.commit_and_claim(&billing(), &[&id("1")], &mut || Some(id("2").into())).await.unwrap());
     assert_eq!(session.begin_and_claim(&billing(), &[&id("2")]).await.unwrap(), [true]);
-    assert!(!session.commit_and_claim(&billing(), &[&id("2")], &mut || Some(id("3"))).await.unwrap());
+    assert!(!session.commit_and_claim(&billing(), &[&id("2")], &mut || Some(id("3").into())).await.unwrap());
     assert!(is_recorded(store, "2").await);
     assert_eq!(database.open_transactions(), 1);
 }

@@ -38,7 +38,9 @@ fn rabbitmq_delivery_limits_and_overflow_are_reported() {
     assert_named(&found, "error", &[&queue, "dropped after 20 deliveries", "x-delivery-limit"]);
     assert_named(&found, "error", &[&queue, "reject-publish-dlx"]);
     assert_named(&found, "error", &[&dead, "dropped after 5 deliveries", "policy"]);
-    assert_named(&check(&plain, &queue, 0), "unchecked", &[&queue, "cannot be seen over AMQP", "management"]);
+    let found = check(&plain, &queue, 1);
+    assert_named(&found, "error", &[&queue, "reject-publish-dlx", "max-length"]);
+    assert_named(&found, "unchecked", &[&queue, "cannot be seen over AMQP", "management"]);
     operator.delete_policy(&dead).unwrap();
     [queue, dead].iter().for_each(|queue| operator.delete_queue(queue).unwrap());
 }

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use aftercommit_core::StoreError;
 use aftercommit_core::driver::key_rule::keyless_partition;
+use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::dead_letters::{Objection, Span};
 use aftercommit_inbox::driver::failures::KeyId;
+use aftercommit_inbox::driver::store::InboxRecord;
 use serde_json::Value;
 
 use super::{Admin, changes, rows, stats};
@@ -31,7 +32,7 @@ struct Highest {
 /// What a history shows about the later messages of its key.
 struct History {
     /// Where keys block, there is at most one.
-    successors: Vec<String>,
+    successors: Vec<InboxRecord>,
     /// Whether the next message would have been recorded with its id.
     is_complete: bool,
     /// Whether it has blocked its key since its first failure, so that a successor without a row or a record was discarded.
@@ -65,7 +66,7 @@ impl History {
                 && items.iter().all(|item| is_old_attempt(item) || item["action"] == FOLLOWED),
             successors: items
                 .iter()
-                .filter_map(|item| Some(item["successor"].as_str()?.to_owned()))
+                .filter_map(successor)
                 .collect(),
             is_complete: items.first().is_some_and(is_tracked_attempt) && items.iter().all(is_tracked),
         }
@@ -104,6 +105,11 @@ pub(super) async fn find(
     }
 }
 
+fn successor(item: &Value) -> Option<InboxRecord> {
+    let id = MessageId::new(item["successor"].as_str()?).ok()?;
+    Some(InboxRecord::new(id, item["successorType"].as_str()))
+}
+
 fn id_and_key(row: &Row) -> Option<(i64, KeyId)> {
     Some((row.int(0)?, KeyId::parse(row.text(1)?)?))
 }
@@ -133,7 +139,7 @@ async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>)
     }
     for (consumer, dead_letters) in consumers {
         let ids = Vec::from_iter(
-            dead_letters.iter().flat_map(|(_, history)| &history.successors).map(String::as_str),
+            dead_letters.iter().flat_map(|(_, history)| &history.successors).map(|next| next.id.as_str()),
         );
         let Successors { applied, stored } = Successors::read(admin, &consumer, &ids).await?;
         let old: Vec<_> = dead_letters
@@ -143,10 +149,12 @@ async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>)
             .collect();
         let undisturbed = without_later_records(admin, &old).await?;
         for ((id, key), history) in dead_letters {
-            let is_overtaken = history.successors.iter().any(|next| applied.contains(next));
+            let is_overtaken = history.successors.iter().any(|next| {
+                applied.get(next.id.as_str()).is_some_and(|recorded| next.matches(recorded.as_deref()))
+            });
             // A successor without a row or a record is running, or was discarded or pruned.
             let all_wait = history.is_complete
-                && history.successors.into_iter().all(|next| stored.contains(&(next, key)));
+                && history.successors.into_iter().all(|next| stored.contains(&(next.id.to_string(), key)));
             let is_in_order = all_wait || history.has_blocked || undisturbed.contains(&id);
             let highest = keys.entry(key).or_default();
             if is_overtaken {
@@ -179,7 +187,8 @@ async fn without_later_records(admin: &Admin, ids: &[i64]) -> Result<Vec<i64>, S
 
 #[derive(Default)]
 struct Successors {
-    applied: BTreeSet<String>,
+    /// The ids that have an inbox record, each with its event type.
+    applied: BTreeMap<String, Option<String>>,
     /// Those that still block their key, and the dead ones, whose own successors are inspected.
     stored: BTreeSet<(String, KeyId)>,
 }
@@ -194,11 +203,11 @@ impl Successors {
         let consumer = (dialect.text)(consumer);
         let ids = list(ids.iter().map(|id| dialect.search_text(id)));
         let rows = format!(
-            "SELECT message_id, key_id FROM {{failures}} WHERE message_id IN ({ids}) AND message_id IS NOT NULL"
+            "SELECT message_id, key_id, event_type FROM {{failures}} WHERE message_id IN ({ids}) AND message_id IS NOT NULL"
         );
         // One statement, so that a message that is being handled is seen in one of the tables.
         let sql = format!(
-            "{rows} AND state = 'dead' UNION ALL {rows} AND state <> 'dead' AND {} UNION ALL SELECT message_id, NULL \
+            "{rows} AND state = 'dead' UNION ALL {rows} AND state <> 'dead' AND {} UNION ALL SELECT message_id, NULL, event_type \
              FROM {{messages}} WHERE consumer_name = {consumer} AND message_id IN ({ids}) AND {} IS NOT NULL",
             successors::has_none(),
             dialect.record()
@@ -206,7 +215,7 @@ impl Successors {
         for row in admin.read_batch(&sql).await? {
             match row.text(1).and_then(KeyId::parse) {
                 Some(key) => found.stored.insert((row.string(0), key)),
-                None => found.applied.insert(row.string(0)),
+                None => found.applied.insert(row.string(0), row.text(2).map(str::to_owned)).is_none(),
             };
         }
         Ok(found)
