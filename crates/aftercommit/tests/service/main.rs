@@ -7,4 +7,5 @@ mod defaults;
 mod fixture;
 mod harness;
 mod lifecycle;
+mod recorded;
 mod routing;
