@@ -27,3 +27,8 @@ pub(crate) fn not_acquired(pool: &Pool<impl Database>, source: sqlx::Error) -> S
     };
     StoreError::new(Fault::Unavailable, what).with_source(source)
 }
+
+/// rustls reports its errors with this kind, which no socket does.
+pub(crate) fn is_failed_handshake(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData)
+}

@@ -14,7 +14,7 @@ use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx_core::Url;
 
 use self::session::Session;
-use super::server::{MIN_POOL_SIZE, check_password_encoding};
+use super::server::{MIN_POOL_SIZE, check_password_encoding, trusts_only};
 
 /// The keys that are passed to sqlx as they are.
 const DRIVER: [&str; 3] = ["socket", "statement-cache-capacity", "tls-sni-servername"];
@@ -48,16 +48,17 @@ pub(crate) struct MySqlUrl {
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) pool_timeout: Option<Duration>,
     pub(crate) pool_size: Option<u32>,
-    /// Whether the URL neither requires TLS nor names a certificate.
-    pub(crate) is_tls_optional: bool,
 }
 
 /// Parses a `mysql://user:password@host:port/database` URL. The scheme may also be `mariadb`.
 ///
 /// It accepts sqlx's query keys, `sslMode`, `tls`, and Prisma's `sslaccept`, `connection_limit`, `connect_timeout` and `pool_timeout`.
-/// The last three take effect only in [`MySqlInbox::connect`](crate::MySqlInbox::connect). With `ssl-ca` and no mode, the server's
-/// certificate is verified, as by the `mysql` client. `enable-cleartext-plugin=true` allows the login that IAM and LDAP
-/// authentication use, and requires TLS. Other clients' harmless keys, such as `reconnect` and `serverVersion`, are ignored.
+/// The last three take effect only in [`MySqlInbox::connect`](crate::MySqlInbox::connect). `enable-cleartext-plugin=true` allows
+/// the login that IAM and LDAP authentication use, and requires TLS. Other clients' harmless keys, such as `reconnect` and
+/// `serverVersion`, are ignored.
+///
+/// With `ssl-ca` or `VERIFY_CA`, the server's certificate and name are verified. `VERIFY_CA` skips the name only if the environment
+/// variable `SSL_CERT_FILE` names the same file as `ssl-ca`, so that no other certificate authority is trusted.
 ///
 /// Sessions are in UTC unless `timezone` is an offset, a named zone, or `server` for the server's default. Their character set is
 /// `utf8mb4` whatever `charset` names, because sqlx sends only UTF-8.
@@ -118,23 +119,34 @@ impl MySqlUrl {
                 "a client certificate needs both ssl-cert and ssl-key; pass the server's CA in ssl-ca",
             ));
         }
-        let has_certificate = has("ssl-ca") || has("ssl-cert");
-        if !has("ssl-mode") && (has("ssl-ca") || allows_cleartext) {
-            let mode = if has("ssl-ca") { "VERIFY_CA" } else { "REQUIRED" };
-            for_driver.push(("ssl-mode", mode.to_owned()));
+        if !has("ssl-mode") && allows_cleartext {
+            for_driver.push(("ssl-mode", "REQUIRED".to_owned()));
         }
+        // Of a repeated key the last counts.
+        let authority = for_driver.iter().rfind(|(name, _)| *name == "ssl-ca").map(|(_, file)| file.clone());
         url.query_pairs_mut().clear().extend_pairs(for_driver);
         let server = MySqlConnectOptions::from_str(url.as_str())
             .map_err(|_| unencoded("a percent-encoded part is not UTF-8"))?;
-        let mode = server.get_ssl_mode();
+        let mode = effective_mode(server.get_ssl_mode(), authority.as_deref());
         if allows_cleartext && matches!(mode, MySqlSslMode::Disabled | MySqlSslMode::Preferred) {
             return Err(invalid(
-                "a cleartext password needs TLS; set ssl-mode to VERIFY_IDENTITY, VERIFY_CA or REQUIRED",
+                "a cleartext password needs TLS; set ssl-mode to VERIFY_IDENTITY or REQUIRED",
             ));
         }
-        let server = session.apply(server).enable_cleartext_plugin(allows_cleartext);
-        let is_tls_optional = matches!(mode, MySqlSslMode::Preferred) && !has_certificate;
-        Ok(Self { server, connect_timeout, pool_timeout, pool_size, is_tls_optional })
+        let server = session.apply(server).ssl_mode(mode).enable_cleartext_plugin(allows_cleartext);
+        Ok(Self { server, connect_timeout, pool_timeout, pool_size })
+    }
+}
+
+/// Raises a mode in which sqlx would ignore the URL's certificate `authority`, or accept another host's public certificate.
+fn effective_mode(mode: MySqlSslMode, authority: Option<&str>) -> MySqlSslMode {
+    let authority = authority.filter(|file| !file.is_empty());
+    match mode {
+        MySqlSslMode::VerifyCa if !authority.is_some_and(trusts_only) => MySqlSslMode::VerifyIdentity,
+        MySqlSslMode::Preferred | MySqlSslMode::Required if authority.is_some() => {
+            MySqlSslMode::VerifyIdentity
+        }
+        _ => mode,
     }
 }
 
@@ -182,8 +194,12 @@ mod tests {
             ("sslaccept=strict", "VerifyIdentity"),
             ("tls=true", "VerifyIdentity"),
             ("tls=false", "Disabled"),
-            ("ssl-ca=/ca.pem", "VerifyCa"),
-            ("ssl-ca=/ca.pem&ssl-mode=required", "Required"),
+            ("ssl-ca=/ca.pem", "VerifyIdentity"),
+            ("ssl-ca=/ca.pem&ssl-mode=preferred", "VerifyIdentity"),
+            ("ssl-ca=/ca.pem&ssl-mode=required", "VerifyIdentity"),
+            ("ssl-ca=/ca.pem&ssl-mode=verify_ca", "VerifyIdentity"),
+            ("ssl-ca=/ca.pem&ssl-mode=disabled", "Disabled"),
+            ("ssl-mode=VERIFY_CA", "VerifyIdentity"),
         ] {
             let server = mysql_server(&format!("mariadb://app@db:3307/shop?{query}")).unwrap();
             assert_eq!(format!("{:?}", server.get_ssl_mode()), mode, "{query}");

@@ -13,7 +13,7 @@ fn cleartext_login_requires_tls() {
     for (query, mode, is_enabled) in [
         ("enable-cleartext-plugin=true", "Required", true),
         ("allowCleartextPasswords=1&tls=true", "VerifyIdentity", true),
-        ("enable_cleartext_plugin=ON&ssl-ca=/ca.pem", "VerifyCa", true),
+        ("enable_cleartext_plugin=ON&ssl-ca=/ca.pem", "VerifyIdentity", true),
         ("enable-cleartext-plugin=false", "Preferred", false),
         ("", "Preferred", false),
     ] {
@@ -92,9 +92,11 @@ mod private_server {
         for flavor in [Flavor::MySql, Flavor::MariaDb] {
             let node = Node::start(NodeOptions { flavor, extra_config }).unwrap();
             node.sql(USERS).unwrap();
-            connect(&node, "app", "").await.unwrap();
-            let error = connect(&node, "strict", "").await.unwrap_err();
-            assert!(error.contains("X.509 version 3") && !error.contains("secret"), "{error}");
+            let error = connect(&node, "app", "").await.unwrap_err();
+            assert!(error.contains("X.509 version 3") && error.contains("ssl-mode=DISABLED"), "{error}");
+            assert!(!error.contains("secret"), "{error}");
+            connect(&node, "app", "ssl-mode=DISABLED").await.unwrap();
+            connect(&node, "strict", "ssl-mode=DISABLED").await.unwrap_err();
             let ca = format!("ssl-ca={cert}&ssl-mode=PREFERRED");
             for query in ["ssl-mode=REQUIRED", "ssl-mode=VERIFY_CA", "enable-cleartext-plugin=true", &ca] {
                 connect(&node, "app", query).await.expect_err(query);

@@ -1,14 +1,12 @@
 //! Opening and migrating an inbox, and its `InboxStore`.
 
-use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{BoxFuture, ConsumerName, Fault, Finding, StoreError};
 use aftercommit_inbox::InboxStore;
 use async_trait::async_trait;
-use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions, MySqlSslMode};
+use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions};
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 
@@ -29,6 +27,12 @@ use crate::url::MySqlUrl;
 
 /// The default timeout for connecting and for acquiring a connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// rustls refuses some servers that the mysql client accepts, such as one with an X.509 version 1 certificate.
+const HANDSHAKE_FIX: &str = "the server needs TLS 1.2 or later and an X.509 version 3 certificate, unless the URL has \
+    ssl-mode=DISABLED; a verified certificate must name the URL's host, and come from the system's certificate authorities or from \
+    ssl-ca; if it names no such host, set ssl-mode=VERIFY_CA, give the environment variable SSL_CERT_FILE the value of ssl-ca, and \
+    unset SSL_CERT_DIR";
 
 impl MySqlInbox {
     /// Creates an inbox on an existing pool, which needs at least one connection per lane plus two.
@@ -54,11 +58,9 @@ impl MySqlInbox {
 
     /// Connects with a new pool of ten connections and default options.
     ///
-    /// If the URL does not require TLS and the server's is unusable, it logs a warning, and the pool connects without it.
-    ///
     /// # Errors
     /// [`Fault::Refused`] if the URL is invalid (see [`mysql_server`](crate::url::mysql_server)), [`Fault::Unavailable`] if the server is
-    /// unreachable. Neither error contains the URL.
+    /// unreachable or the TLS handshake fails. Neither error contains the URL.
     ///
     /// # Cancel safety
     /// Cancel safe: a dropped future leaves no connection open.
@@ -76,16 +78,11 @@ impl MySqlInbox {
     pub async fn connect_with(url: &str, options: MySqlInboxOptions) -> Result<Self, StoreError> {
         let url = MySqlUrl::parse(url).map_err(|error| StoreError::new(Fault::Refused, error.to_string()))?;
         let timeout = url.connect_timeout.unwrap_or(TIMEOUT);
-        let server = match reach(&url.server, timeout).await {
-            Err(error) if url.is_tls_optional && is_failed_handshake(&error) => {
-                without_tls(url.server, timeout, &error).await?
-            }
-            reached => reached.map(|()| url.server)?,
-        };
+        reach(&url.server, timeout).await?;
         let pool = MySqlPoolOptions::new()
             .max_connections(url.pool_size.or(options.pool_size).unwrap_or(10))
             .acquire_timeout(url.pool_timeout.unwrap_or(timeout.max(TIMEOUT)));
-        Ok(Self::with_options(pool.connect_lazy_with(server), options))
+        Ok(Self::with_options(pool.connect_lazy_with(url.server), options))
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -225,30 +222,6 @@ impl MySqlInbox {
     }
 }
 
-/// rustls reports its errors with this kind, which no socket does.
-fn is_failed_handshake(error: &StoreError) -> bool {
-    let cause = error.source().and_then(|source| source.downcast_ref());
-    matches!(cause, Some(sqlx::Error::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData)
-}
-
-/// Returns options without TLS, if they work. In the mode `PREFERRED`, sqlx omits TLS only if the server has none, but rustls also
-/// refuses some that the mysql client accepts, such as TLS with an X.509 version 1 certificate.
-async fn without_tls(
-    server: MySqlConnectOptions,
-    timeout: Duration,
-    handshake: &StoreError,
-) -> Result<MySqlConnectOptions, StoreError> {
-    const FIX: &str = "give the server an X.509 version 3 certificate and TLS 1.2 or later";
-    let plain = server.ssl_mode(MySqlSslMode::Disabled);
-    let reason = handshake.source().map(chain).unwrap_or_default();
-    reach(&plain, timeout).await.map_err(|error| {
-        let what = format!("the TLS handshake failed ({reason}), and so did a login without TLS; {FIX}");
-        StoreError::new(Fault::Unavailable, what).with_source(error)
-    })?;
-    tracing::warn!(error = %inert(&reason), "the TLS handshake failed, so connections to MySQL are not encrypted; {FIX}");
-    Ok(plain)
-}
-
 /// Opens and closes one connection.
 fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Result<(), StoreError>> {
     Box::pin(async move {
@@ -257,8 +230,12 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
                 Some(socket) => socket.display().to_string(),
                 None => format!("{}:{}", server.get_host(), server.get_port()),
             };
-            StoreError::new(Fault::Unavailable, format!("failed to connect to MySQL at {address}"))
-                .with_source(source)
+            let what = if server::is_failed_handshake(&source) {
+                format!("MySQL at {address} failed the TLS handshake; {HANDSHAKE_FIX}")
+            } else {
+                format!("failed to connect to MySQL at {address}")
+            };
+            StoreError::new(Fault::Unavailable, what).with_source(source)
         })
     })
 }

@@ -9,6 +9,7 @@ use sqlx::{Connection as _, Row as _};
 
 use super::driver::with_timeout;
 use super::fault;
+use crate::server::is_failed_handshake;
 use crate::url::PgUrl;
 
 /// The default timeout for opening a connection, and for acquiring one from the store's own pool.
@@ -19,6 +20,10 @@ const PROTOCOL_VIOLATION: &str = "08P01";
 
 /// What PgBouncer, RDS Proxy and Neon's pooler respond to the startup parameter `options`.
 const OPTIONS_REFUSED: [&str; 3] = [PROTOCOL_VIOLATION, "0A000", "XX000"];
+
+const FAILED_HANDSHAKE: &str = "failed the TLS handshake; a verified certificate must name the URL's host, and come from the \
+    system's certificate authorities or from sslrootcert; if it names no such host, set sslmode=verify-ca, give the environment \
+    variable SSL_CERT_FILE the value of sslrootcert, and unset SSL_CERT_DIR";
 
 pub(super) struct Servers {
     all: Vec<PgConnectOptions>,
@@ -111,6 +116,7 @@ impl Servers {
             let what = match &source {
                 sqlx::Error::Database(_) => "rejected the connection",
                 sqlx::Error::Configuration(_) => "cannot be used",
+                source if is_failed_handshake(source) => FAILED_HANDSHAKE,
                 _ => "cannot be reached",
             };
             StoreError::new(Fault::Unavailable, format!("PostgreSQL at {} {what}", address(server)))

@@ -4,12 +4,15 @@ use aftercommit_core::ConfigError;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use super::parsed::invalid;
+use crate::url::server::trusts_only;
 
 #[derive(Default)]
 pub(super) struct Tls {
     has_mode: bool,
-    has_authority: bool,
-    has_certificate: bool,
+    /// The file in `sslrootcert`.
+    authority: Option<String>,
+    /// The file in `sslcert`.
+    certificate: Option<String>,
     has_key: bool,
     /// The key that demands encryption, if any.
     encrypted: Option<&'static str>,
@@ -37,8 +40,12 @@ impl Tls {
             ("channel_binding" | "sslaccept" | "ssl" | "requiressl" | "sslnegotiation", _) => return Err(()),
             _ => {
                 self.has_mode |= matches!(key, "sslmode" | "ssl-mode");
-                self.has_authority |= matches!(key, "sslrootcert" | "ssl-root-cert" | "ssl-ca");
-                self.has_certificate |= key == "sslcert";
+                if matches!(key, "sslrootcert" | "ssl-root-cert" | "ssl-ca") {
+                    self.authority = Some(value.to_owned());
+                }
+                if key == "sslcert" {
+                    self.certificate = Some(value.to_owned());
+                }
                 self.has_key |= matches!(key, "sslkey" | "ssl-key");
                 return Ok(false);
             }
@@ -48,7 +55,18 @@ impl Tls {
 
     /// Prisma writes the authority's certificate as `sslcert`. A client's certificate would come with a key.
     fn is_certificate_the_authority(&self) -> bool {
-        self.has_certificate && !self.has_key && !self.has_authority && std::env::var_os("PGSSLKEY").is_none()
+        let has_key = self.has_key || std::env::var_os("PGSSLKEY").is_some();
+        self.certificate.is_some() && !has_key && self.authority.is_none()
+    }
+
+    /// The file of the certificate authority that a connection in this mode must check.
+    fn authority_for(&self, mode: PgSslMode) -> Option<String> {
+        let in_url = if self.is_certificate_the_authority() { &self.certificate } else { &self.authority };
+        // The variable applies to every URL, so it does not make TLS a requirement.
+        let requires_tls = matches!(mode, PgSslMode::Require | PgSslMode::VerifyCa);
+        let in_environment =
+            std::env::var("PGSSLROOTCERT").ok().filter(|file| requires_tls && file != "system");
+        in_url.clone().or(in_environment).filter(|file| !file.is_empty())
     }
 
     pub(super) fn driver_key<'a>(&self, key: &'a str) -> &'a str {
@@ -80,16 +98,15 @@ impl Tls {
             }
             mode => mode,
         };
-        // As in libpq. sqlx would not look at the file.
-        let mode =
-            if matches!(mode, PgSslMode::Require) && self.has_authority { PgSslMode::VerifyCa } else { mode };
-        if matches!(mode, PgSslMode::VerifyCa) {
-            warnings.push(
-                "the server's name is not verified, and the driver also trusts the operating system's certificate authorities; \
-                 use sslmode=verify-full"
-                    .to_owned(),
-            );
-        }
+        // Otherwise sqlx would ignore the authority, or accept another host's public certificate.
+        let authority = self.authority_for(mode);
+        let mode = match mode {
+            PgSslMode::VerifyCa if !authority.as_deref().is_some_and(trusts_only) => PgSslMode::VerifyFull,
+            PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require if authority.is_some() => {
+                PgSslMode::VerifyFull
+            }
+            mode => mode,
+        };
         Ok(server.ssl_mode(mode))
     }
 }

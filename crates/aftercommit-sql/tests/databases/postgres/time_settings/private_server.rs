@@ -83,7 +83,7 @@ async fn settings_are_read_with_the_pools_tls_verification() {
     let client = format!("sslcert={}&sslkey={}", certificate.display(), key.display());
     for accepted in [
         url("certified", "localhost", &format!("sslmode=verify-full&{root}&{client}")),
-        url("encrypted:hunter2", "127.0.0.1", &format!("sslmode=verify-ca&{root}")),
+        url("encrypted:hunter2", "localhost", &format!("sslmode=verify-ca&{root}")),
         url("encrypted:hunter2", "127.0.0.1", "sslmode=require"),
         url("encrypted:hunter2", "127.0.0.1", "sslmode=prefer"),
     ] {
@@ -93,6 +93,7 @@ async fn settings_are_read_with_the_pools_tls_verification() {
     // `check` reads the settings before it uses the pool, so these errors are not sqlx's.
     for refused in [
         postgres_server(&url("aftercommit", "127.0.0.1", &format!("sslmode=verify-full&{root}"))).unwrap(),
+        postgres_server(&url("aftercommit", "127.0.0.1", &format!("sslmode=require&{root}"))).unwrap(),
         postgres_server(&url("aftercommit", "localhost", "sslmode=verify-ca")).unwrap(),
         postgres_server(&plain.url()).unwrap().ssl_mode(PgSslMode::Require),
     ] {
