@@ -13,18 +13,24 @@ const OPEN_GRANTS: &str = include_str!("../../../migrations/postgres/open_grants
 /// Returns those of the tables in the array `{names}` that do not exist.
 const MISSING: &str = "SELECT name FROM unnest({names}) AS t (name) WHERE to_regclass(name) IS NULL";
 
-/// Surrounds the steps of a script, so that the tables that they create are closed.
+/// Replaces the default grants on the tables in the array `{names}` with grants to the login roles that could use them.
+const DEFAULT_GRANTS: &str = include_str!("../../../migrations/postgres/0004/default_grants.sql");
+
+/// Surrounds the steps of a script, so that the tables that they create or upgrade are closed.
 pub(crate) fn around(steps: &str, tables: &[&str]) -> String {
-    let missing = MISSING.replace("{names}", &format!("ARRAY['{}']", tables.join("', '")));
+    let all = format!("ARRAY['{}']", tables.join("', '"));
+    let missing = MISSING.replace("{names}", &all);
     let open_grants = OPEN_GRANTS.replace("{names}", "created");
+    let default_grants = DEFAULT_GRANTS.replace("{names}", &all);
     format!(
-        "DECLARE\n    created text[] := ARRAY({missing});\n    revocation text;\nBEGIN\n{steps}\
+        "DECLARE\n    created text[] := ARRAY({missing});\n    revocation text;\n    exposed record;\n    login_role name;\n\
+         BEGIN\n{steps}\
          -- Default privileges must not open the new tables to every role, or to a web API.\n\
-         FOR revocation IN {open_grants}LOOP\n    EXECUTE revocation;\nEND LOOP;\nEND;\n"
+         FOR revocation IN {open_grants}LOOP\n    EXECUTE revocation;\nEND LOOP;\n{default_grants}END;\n"
     )
 }
 
-/// Grants on existing tables are only reported, because the application's own role may depend on them.
+/// A grant that a migration has left, or that was made later, is deliberate. It is therefore only reported.
 pub(super) async fn finding(
     conn: &mut PgConnection,
     place: &str,

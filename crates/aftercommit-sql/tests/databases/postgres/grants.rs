@@ -78,6 +78,27 @@ async fn new_tables_are_closed_and_existing_grants_are_reported_with_their_fix()
         node.sql(revocation).unwrap();
         assert_eq!(grantees(&node, schema), "reports");
         assert_eq!(grant_findings(&store).await, []);
+
+        // The default grants on the tables of an earlier release, which two applications depend on.
+        node.sql(&format!(
+            "CREATE ROLE {schema}_worker LOGIN; CREATE ROLE {schema}_producer LOGIN IN ROLE authenticated; \
+             CREATE ROLE {schema}_api LOGIN NOINHERIT IN ROLE authenticated; \
+             GRANT ALL ON {schema}.inbox_messages TO anon, PUBLIC; GRANT ALL ON {schema}.outbox_events TO authenticated; \
+             GRANT ALL ON ALL SEQUENCES IN SCHEMA {schema} TO anon; DELETE FROM {schema}.inbox_schema_versions WHERE version = 4"
+        ))
+        .unwrap();
+        let store = migrate().await;
+        assert_eq!(grantees(&node, schema), "reports");
+        assert_eq!(grant_findings(&store).await, []);
+        for (role, table, expected) in [
+            ("worker", "inbox_messages", "t"),
+            ("worker", "outbox_events", "f"),
+            ("producer", "outbox_events", "t"),
+            ("api", "outbox_events", "f"),
+        ] {
+            let sql = format!("SELECT has_table_privilege('{schema}_{role}', '{schema}.{table}', 'INSERT')");
+            assert_eq!(node.sql(&sql).unwrap().trim(), expected, "{role} on {table}");
+        }
     }
 }
 
