@@ -1,11 +1,12 @@
 //! The schema that holds the tables, and the SQL for it.
 //!
 //! Without a configured schema, the search path at first use decides. New tables go to its first existing schema, or else to the
-//! first one that it names. Existing tables on the path or in `public` stay in use; if both have them, the path's are used only if
-//! they were created first.
+//! first one that it names. Existing tables are looked for on the path and in `public`; if both have them, the path's count only if
+//! they were created first. Tables outside the path's first schema may be another deployment's, so they need a configured schema.
 
 use std::sync::{Arc, OnceLock};
 
+use aftercommit_core::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, FromRow};
 
@@ -64,6 +65,8 @@ impl Installation {
 pub(super) enum Location {
     Existing(String),
     New(String),
+    /// The existing tables may be those of this deployment or of another.
+    Ambiguous(StoreError),
 }
 
 pub(super) async fn locate(
@@ -75,14 +78,15 @@ pub(super) async fn locate(
     let (existing, current, path): (Option<String>, Option<String>, String) = FromRow::from_row(&row)?;
     let first = current.unwrap_or_else(|| first_named(&path));
     let Some(existing) = existing else { return Ok(Location::New(first)) };
-    if existing != first {
-        tracing::warn!(
-            "the search_path starts with the schema {first:?}, but the existing inbox and outbox in {existing:?} stay in use; \
-             deployments that share them and a consumer name skip each other's message ids; \
-             choose the schema with PgInboxOptions::schema or --schema"
-        );
+    if existing == first {
+        return Ok(Location::Existing(existing));
     }
-    Ok(Location::Existing(existing))
+    let what = format!(
+        "the search_path starts with the schema {first:?}, but there are inbox and outbox tables in {existing:?}, and deployments that \
+         share them skip each other's message ids; with PgInboxOptions::schema or --schema, choose {existing:?} if those tables are \
+         this deployment's, or else {first:?}"
+    );
+    Ok(Location::Ambiguous(StoreError::new(Fault::Refused, what)))
 }
 
 /// The schema to create when none of the path exists. Falling back to `public` would make deployments share an inbox.

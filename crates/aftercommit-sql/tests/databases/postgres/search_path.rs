@@ -1,7 +1,7 @@
 //! Which tables a store uses when its options name no schema.
 
 use aftercommit_conformance::driver::store::StoreSandbox;
-use aftercommit_core::{Destination, Message};
+use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Event, OutboxStore};
 use aftercommit_sql::PgInboxOptions;
@@ -29,9 +29,17 @@ async fn search_path_places_new_tables_and_existing_ones_stay_in_use() {
 
     // Tables that appear later, in `public` or on the path, take no deployment from its inbox.
     assert_eq!(deploy("a,public").await.schema().await.unwrap(), "a");
-    assert_eq!(deploy("late").await.schema().await.unwrap(), "public");
-    store_at(&sandbox, server("late"), PgInboxOptions::default().schema("late").unwrap()).await;
-    assert!(!handle(&mut deploy("late").await.open().await.unwrap(), "1").await);
+
+    // Tables outside the path's first schema may be another deployment's, so only an option selects them.
+    for path in ["late", "late,public", "late,a"] {
+        let error = sandbox.store_at(server(path), 1, PgInboxOptions::default()).migrate().await.unwrap_err();
+        assert!(error.fault() == Fault::Refused && error.to_string().contains("--schema"), "{path}: {error}");
+    }
+    let in_schema = async |schema: &str| {
+        store_at(&sandbox, server("late"), PgInboxOptions::default().schema(schema).unwrap()).await
+    };
+    assert!(!handle(&mut in_schema("public").await.open().await.unwrap(), "1").await);
+    expect_new(&in_schema("late").await, "1").await;
 
     // A producer that never migrates finds its outbox on the connection that it holds.
     let producer = sandbox.store_at(server("a"), 1, PgInboxOptions::default());
