@@ -162,8 +162,9 @@ impl StoreArgs {
         if self.no_named_statements {
             return Err(CommandError::Usage("--no-named-statements is for PostgreSQL; omit it".to_owned()));
         }
-        let never_commits = self.runs_statements && self.may_commit().is_none();
-        let is_plain = self.mysql_transactions.map_or(never_commits, |kind| kind == MySqlTransactions::Plain);
+        let has_call = self.may_commit().is_some();
+        let never_commits = self.runs_statements && !has_call;
+        let is_plain = self.mysql_transactions.map_or(!has_call, |kind| kind == MySqlTransactions::Plain);
         let options = server_options!(self, purpose, MySqlInboxOptions).plain_transactions(is_plain);
         Ok(if never_commits { options.handlers_never_commit() } else { options })
     }

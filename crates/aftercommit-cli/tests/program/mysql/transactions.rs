@@ -40,8 +40,10 @@ fn binary_log_has_xa_only_for_a_call_or_on_request() {
             "{found:#?}"
         );
     }
+    let by_default = findings(&["--database", &node.url()], 0);
+    assert!(!by_default.iter().any(|it| it.contains("XA transactions")), "{by_default:#?}");
     assert_named(
-        &findings(&["--database", &node.url()], 0),
+        &findings(&["--database", &node.url(), "--mysql-transactions", "xa"], 0),
         "warning",
         &["XA", "change data capture", "plain_transactions"],
     );

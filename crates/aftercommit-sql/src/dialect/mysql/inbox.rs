@@ -11,16 +11,15 @@ use crate::sharing::Sharing;
 
 /// A transactional inbox in MySQL or MariaDB. Cheap to clone.
 ///
-/// A handler runs in a [plain](MySqlInboxOptions::plain_transactions) transaction, or by default in a one-phase XA transaction. A failed
-/// statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then nothing commits, even
-/// if the handler ignores the error.
+/// A handler runs in a plain transaction, or [on request](MySqlInboxOptions::plain_transactions) in a one-phase XA transaction. A failed
+/// statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then the store commits
+/// nothing, even if the handler ignores the error.
 ///
 /// ```no_run
-/// use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
+/// use aftercommit_sql::MySqlInbox;
 ///
 /// # async fn example() -> Result<(), aftercommit_core::BoxError> {
-/// let options = MySqlInboxOptions::default().plain_transactions(true);
-/// let inbox = MySqlInbox::connect_with("mysql://app@localhost/shop", options).await?;
+/// let inbox = MySqlInbox::connect("mysql://app@localhost/shop").await?;
 /// inbox.migrate().await?;
 /// let outbox = inbox.outbox(); // for handlers that publish events
 /// # Ok(()) }

@@ -42,7 +42,8 @@ impl Ended {
         match self {
             Self::Conflict => StoreError::new(Fault::Conflict, fault::IGNORED_ERROR),
             Self::RolledBack => {
-                StoreError::new(Fault::Aborted, "a handler ended the transaction; return an error instead of running ROLLBACK")
+                StoreError::new(Fault::Aborted, "a handler ended the transaction; return an error instead of running ROLLBACK or \
+                    ignoring a deadlock, because a retry repeats what the handler has committed since")
             }
             Self::Committed => StoreError::new(
                 Fault::Aborted,

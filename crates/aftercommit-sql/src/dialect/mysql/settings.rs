@@ -135,9 +135,10 @@ impl Settings {
         self.is("log_bin", &["ON"]).map(|_| {
             Finding::warn(
                 "XA transactions in the binary log",
-                "Rust consumers use them by default, and `consume` for a config with CALL; some change data capture tools, such as Maxwell, \
-                 stop at them even if they watch another database, and a replica with filters logs errors or stops",
-                "set plain_transactions(true) in MySqlInboxOptions, or pass --mysql-transactions plain",
+                "some change data capture tools, such as Maxwell, stop at them even if they watch another database, and a replica with \
+                 filters logs errors or stops",
+                "if no handler or procedure commits, pass --mysql-transactions plain, or remove plain_transactions(false) from \
+                 MySqlInboxOptions",
             )
         })
     }
