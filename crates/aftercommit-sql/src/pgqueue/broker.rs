@@ -98,8 +98,18 @@ impl PgQueue {
         result.map_err(|error| self.client().failed(error))
     }
 
+    /// [`checked`](Self::checked) for the first statements of a process. If a privilege is missing, the error has the GRANT.
+    async fn checked_at_startup<T: Send>(&self, result: Result<T, StoreError>) -> Result<T, BrokerError> {
+        let lacks_privilege = result.as_ref().is_err_and(error::lacks_privilege);
+        if lacks_privilege && let Some(grant) = schema::missing_grant(self.client()).await {
+            return Err(error::missing_privileges(self.client().address(), &grant));
+        }
+        self.checked(result)
+    }
+
     async fn state(&self) -> Result<Option<State>, BrokerError> {
-        let state = self.checked(schema::state(self.client()).await)?;
+        let state = schema::state(self.client()).await;
+        let state = self.checked_at_startup(state).await?;
         *self.0.id.lock() = state.as_ref().map(|state| state.id.clone());
         Ok(state)
     }
@@ -143,7 +153,8 @@ impl Broker for PgQueue {
                 script of `aftercommit migrate --print pgqueue`";
             return Err(self.refusal(reason.to_owned()));
         }
-        self.checked(topology::declare(self.client(), subscription).await)
+        let declared = topology::declare(self.client(), subscription).await;
+        self.checked_at_startup(declared).await
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {

@@ -30,6 +30,16 @@ fn code(error: &StoreError) -> Option<&str> {
     fault::code(error.source()?.downcast_ref()?)
 }
 
+pub(super) fn lacks_privilege(error: &StoreError) -> bool {
+    code(error) == Some(INSUFFICIENT_PRIVILEGE)
+}
+
+/// The text ends with the statement, so that it can be copied.
+pub(super) fn missing_privileges(address: String, grant: &str) -> BrokerError {
+    let reason = format!("the role lacks privileges on the broker's tables; as their owner, run {grant}");
+    BrokerError::Denied { product: PRODUCT, address, reason }
+}
+
 /// Without the tables there is no queue, exchange or publisher, which the default stands for.
 pub(super) fn unless_unmigrated<T: Default>(result: Result<T, StoreError>) -> Result<T, StoreError> {
     match result {

@@ -11,7 +11,7 @@ use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::installation::first_named;
 use crate::dialect::postgres::migrate::if_missing;
 use crate::dialect::postgres::store::closed_on_drop;
-use crate::dialect::postgres::{check, grants};
+use crate::dialect::postgres::{access, check, grants};
 use crate::names::Name;
 
 const VERSION: i32 = 1;
@@ -91,6 +91,16 @@ pub(super) async fn state(client: &Client) -> Result<Option<State>, StoreError> 
         )),
         row => Ok(row.map(|(_, id, is_closed)| State { id, is_closed })),
     }
+}
+
+/// The statement that provides what the role lacks on the tables. `None` if it lacks nothing, or if that cannot be read.
+pub(super) async fn missing_grant(client: &Client) -> Option<String> {
+    let tables = TABLES.map(|(table, _)| table);
+    let mut conn = closed_on_drop(client.connections.acquire().await.ok()?);
+    let reading = access::grant_for_broker(&mut conn, &client.schema, &tables);
+    let grant = with_timeout(client.connections.options().response_timeout(), reading).await.ok()?;
+    drop(ScopeGuard::into_inner(conn));
+    grant
 }
 
 /// The tables must exist.

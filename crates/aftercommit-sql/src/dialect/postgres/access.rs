@@ -130,6 +130,16 @@ pub(super) async fn read_of_broker(
     Ok(decode(names, &Row::decode_all(rows)?))
 }
 
+/// The statement that provides what the role lacks on the broker's tables, if anything.
+#[cfg(feature = "pgqueue")]
+pub(crate) async fn grant_for_broker(
+    conn: &mut PgConnection,
+    schema: &str,
+    names: &[&'static str],
+) -> Result<Option<String>, sqlx::Error> {
+    Ok(grant(&read_of_broker(conn, schema, names).await?, Role::Worker))
+}
+
 /// Returns the tables if the role may start on them.
 pub(super) async fn check(
     conn: &mut PgConnection,

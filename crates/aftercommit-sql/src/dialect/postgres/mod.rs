@@ -1,6 +1,6 @@
 //! PostgreSQL 13 and later.
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod check;
 pub(crate) mod driver;
 mod executor;

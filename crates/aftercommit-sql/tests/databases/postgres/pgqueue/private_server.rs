@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use aftercommit_core::{Broker as _, Destination, Message, PublishError, Severity};
-use aftercommit_sql::pgqueue::migration_sql;
+use aftercommit_sql::pgqueue::{Config, PgQueue, migration_sql};
 use sqlx::{Connection as _, PgConnection};
 use test_servers::services::postgres::{Node, NodeOptions, psql};
 use test_support::broker::{send, take};
@@ -27,9 +27,16 @@ async fn tables_are_closed_to_a_web_api_and_need_only_row_privileges() {
     }
     assert_eq!([grantees(&node, "migrated"), grantees(&node, "public")], ["reports"; 2]);
 
+    let as_app = node.url().replace("aftercommit@", "app@");
+    let error = PgQueue::connect(Config::new(&as_app).unwrap()).await.unwrap_err().to_string();
+    assert!(
+        error.contains("run GRANT SELECT, INSERT, UPDATE, DELETE ON public.aftercommit_queue_"),
+        "{error}"
+    );
+
     node.sql("GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO app; GRANT SELECT ON aftercommit_queue_messages TO anon")
         .unwrap();
-    let queue = connect(&node.url().replace("aftercommit@", "app@")).await;
+    let queue = connect(&as_app).await;
     queue.declare(&orders()).await.unwrap();
     let findings = queue.check(&orders()).await.unwrap();
     let [refused, warned] = &findings[..] else { panic!("{findings:?}") };
