@@ -31,6 +31,7 @@ const DATABASE_FAULTS: [Fault; 3] = [Fault::DatabaseOutage, Fault::LossyDatabase
 pub(crate) const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_secs(30), Duration::from_mins(5), Duration::from_mins(30)];
 const LEASE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {

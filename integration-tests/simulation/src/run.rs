@@ -30,6 +30,8 @@ use crate::scenario::settings::SOURCE;
 
 /// How long the operator tries to get every message applied. It exceeds the longest wait, that of an early event and its retries.
 const MAX_DRAIN: Duration = Duration::from_hours(2);
+/// After that, the operator continues while some message finishes within this time, in which every early event returns from the broker.
+const EXTRA_DRAIN: Duration = Duration::from_mins(10);
 /// The idle time at the end of a run, in which health has to recover without traffic.
 const IDLE: Duration = Duration::from_mins(2);
 /// The producer gives up a resend that an outage delays for longer, because the retention of an hour has to outlast its resends.
@@ -73,8 +75,7 @@ async fn drive(world: &Arc<World>) -> Result<(), BoxError> {
     while let Some(result) = tasks.join_next().await {
         result??;
     }
-    // After a timeout, the checks report the messages that are left over.
-    timeout(MAX_DRAIN, operator::drain(world)).await.unwrap_or(Ok(()))?;
+    drain(world).await?;
     sleep(IDLE).await;
     for number in world.servers.remaining() {
         world.recorder.step(number, Step::LeftOver);
@@ -82,6 +83,23 @@ async fn drive(world: &Arc<World>) -> Result<(), BoxError> {
     world.deployment.shut_down().await;
     world.recorder.record(None, Kind::LossRecorded(world.servers.has_loss().await?));
     Ok(())
+}
+
+/// After a timeout, the checks report the messages that are left over.
+async fn drain(world: &World) -> Result<(), BoxError> {
+    let mut draining = std::pin::pin!(operator::drain(world));
+    let mut limit = MAX_DRAIN;
+    loop {
+        let remaining = world.servers.remaining().len();
+        if let Ok(result) = timeout(limit, &mut draining).await {
+            return result;
+        }
+        // Hundreds of shuffled events of one aggregate take hours to return from the broker in order.
+        if world.servers.remaining().len() >= remaining {
+            return Ok(());
+        }
+        limit = EXTRA_DRAIN;
+    }
 }
 
 async fn produce(world: Arc<World>) -> Result<(), BoxError> {

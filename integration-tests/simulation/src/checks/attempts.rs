@@ -8,7 +8,7 @@ use aftercommit_memory::driver::QueueKind;
 
 use super::quiet::was_quiet;
 use super::view::{Entry, MessageView, View};
-use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, Violation};
+use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
@@ -95,6 +95,7 @@ fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) ->
         || message.steps.after(is_attempt).iter().any(|entry| entry.step.is_failure())
         // The server ends a transaction that was idle for too long, such as one that a freeze interrupted before a slow call.
         || message.steps.after(is_attempt).iter().any(|entry| entry.step == Step::WriteLost { timed_out: true })
+        || message.missed_deadline_at > message.last_attempt().map(|(_, at)| at)
         // Repeated connection losses are a failure, and an unanswered count is repeated.
         || view.had(&[Fault::LossyDatabase], view.ago(super::RECOVERY_TIME))
         || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())
@@ -103,16 +104,37 @@ fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) ->
         || view.scenario.settings.is_sequenced && has_gap_timed_out(view, message)
 }
 
-/// The timeout of an early event begins when its aggregate stops making progress.
+/// Whether its aggregate has made no progress for the gap timeout, while any of its events was waiting.
 fn has_gap_timed_out(view: &View<'_>, message: &MessageView) -> bool {
     let Some(Entry { number, .. }) = message.steps.0.first() else { return false };
+    // The gap can close between the consumer's decision and the commit of the attempt.
+    let delivery = message.steps.last(|step| matches!(step, Step::Delivered { .. } | Step::Stored(_)));
+    let is_delayed = view.had(&DATABASE_FAULTS, view.ago(super::RECOVERY_TIME));
+    let decided_at = match delivery {
+        Some(delivery) if is_delayed => delivery.at.min(view.ago(TICK)),
+        _ => view.ago(TICK),
+    };
     let limit = view.ago(RETRY_DELAYS.iter().sum());
-    (0..=*number).any(|earlier| {
-        let other = &view.messages[earlier];
-        view.key(earlier) == view.key(*number)
-            && other.published_at() <= limit
-            && other.steps.last(|step| step == Step::Applied).is_none_or(|applied| applied.at >= limit)
-    })
+    let events = || {
+        let of_aggregate = (0..view.messages.len()).filter(|other| view.key(*other) == view.key(*number));
+        of_aggregate.map(|other| &view.messages[other])
+    };
+    let applied_at = |event: &MessageView| event.steps.last(|step| step == Step::Applied).map(|it| it.at);
+    let has_progressed = events().filter_map(applied_at).any(|at| limit < at && at < decided_at);
+    let has_waited =
+        events().any(|it| it.published_at() <= limit && applied_at(it).is_none_or(|at| limit < at));
+    has_waited && !has_progressed
+}
+
+/// Whether an earlier event of its aggregate was missing when the consumer decided on the attempt that it spent at this time.
+fn was_early(view: &View<'_>, message: &MessageView, spent_at: Duration) -> bool {
+    let Some(Entry { number, .. }) = message.steps.0.first() else { return false };
+    let predecessor = (0..*number).rfind(|earlier| view.key(*earlier) == view.key(*number));
+    let was_missing = |earlier: usize| {
+        let applied = view.messages[earlier].steps.last(|step| step == Step::Applied);
+        applied.is_none_or(|it| it.at + TICK >= spent_at)
+    };
+    view.scenario.settings.is_sequenced && predecessor.is_some_and(was_missing)
 }
 
 /// Counts and delays are exact unless the message had several copies, or a fault interrupted the recording of a failure.
@@ -170,7 +192,7 @@ fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> 
     if since_attempt
         .iter()
         .any(|it| matches!(it.step, Step::Copied(QueueKind::Source | QueueKind::RetryTier(Duration::ZERO))))
-        && has_gap_timed_out(view, message)
+        && was_early(view, message, at)
     {
         return Ok(());
     }

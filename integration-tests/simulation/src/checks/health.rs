@@ -1,18 +1,19 @@
 //! An instance that cannot work is not ready, and one that is not ready has a cause.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::quiet::is_quiet;
 use super::view::{Entry, InstanceView, View};
-use super::{RECOVERY_TIME, Rule, TICK, Violation};
+use super::{DEADLINE, RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
 use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
+use crate::scenario::settings::Mode;
 use crate::scenario::traffic::Behaviour;
 
 /// The pool waits this long for a connection before a call fails.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// After one of these, the circuit breaker needs new failures before it reports an outage again.
 const STOPS_PROBES: [Fault; 7] = [
@@ -61,15 +62,22 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
     let is_calling = !instance.calls.is_empty()
         || instance.steps.since(recently).iter().any(|it| matches!(it.step, Step::CallEnded(_)));
     let until_success = if is_calling { before_call } else { recently };
+    // A slow call finds its connection lost, or reports an outage, after the fault has ended.
+    let has_seen =
+        |select: fn(Step) -> bool| instance.steps.last(select).is_some_and(|it| it.at >= until_success);
     let database = had(&[Fault::DatabaseOutage, Fault::LossyDatabase], until_success)
         || view.had(&[Fault::Freeze], until_success)
-        || instance.steps.since(until_success).iter().any(|entry| entry.step == Step::WriteFailed);
+        || has_seen(|step| matches!(step, Step::WriteFailed | Step::WriteLost { .. }));
     had(&[Fault::Freeze], recently)
         || match part {
             "source" | "tiers" | "dead letters" => broker,
             "database" | "stored failures" | "lease completion" => database,
             "consumer" => broker || database || had(&[Fault::Pause], recently),
-            "handler" => had(&[Fault::ReportedOutage], until_success) || database,
+            "handler" => {
+                had(&[Fault::ReportedOutage], until_success)
+                    || has_seen(|step| step == Step::CallEnded(CallEnd::ReportedOutage))
+                    || database
+            }
             "topology" => had(&[Fault::SourceDeleted], recently),
             "prefetch" => {
                 !view.pending.is_empty()
@@ -116,6 +124,24 @@ fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
     calls.map(|call| call.at).fold(success.at, Duration::min)
 }
 
+/// An instance runs a key's messages one at a time, so a failed one cannot run again while another's completion is retried.
+fn waits_for_completion(view: &View<'_>, number: usize) -> bool {
+    let since = view.ago(DEADLINE);
+    let has_key = |other: usize| view.key(other).is_some() && view.key(other) == view.key(number);
+    let leased = view.instances_since(since).filter(|it| it.settings.mode == Mode::Leased);
+    leased.flat_map(|it| it.steps.since(since)).any(|it| it.step == Step::WriteFailed && has_key(it.number))
+}
+
+/// Health reports a slow message only after some instance has run it twice.
+fn has_failed_once_on_each(view: &View<'_>, number: usize, since: Duration) -> bool {
+    let steps = view.messages[number].steps.since(since).iter();
+    let failures: Vec<_> = steps
+        .filter(|it| it.step == Step::CallEnded(CallEnd::DependencyUnavailable) && it.at < view.ago(TICK))
+        .collect();
+    let instances: BTreeSet<_> = failures.iter().map(|it| it.instance).collect();
+    failures.len() > 1 && instances.len() == failures.len()
+}
+
 /// Returns the part that should be reported.
 fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static str> {
     let began = |fault| {
@@ -148,13 +174,22 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     let is_work = |step, number| {
         matches!(step, Step::Delivered { .. }) && holds(number) && view.predecessors(number).next().is_none()
     };
-    let is_reported = |step, number| step == Step::CallEnded(CallEnd::ReportedOutage) && holds(number);
+    // Repeated connection losses can still spend an attempt, and the message then waits for its retry delay.
+    let is_reported = |step, number: usize| {
+        let last = view.messages[number]
+            .steps
+            .last(|step| matches!(step, Step::CallEnded(_) | Step::AttemptSpent(_)));
+        let is_waiting = last.is_some_and(|it| matches!(it.step, Step::AttemptSpent(_)));
+        step == Step::CallEnded(CallEnd::ReportedOutage) && holds(number) && !is_waiting
+    };
     // A message that is known to be bad waits for its retry delay, and shows nothing meanwhile.
     let is_failure = |step, number: usize| {
         step == Step::CallEnded(CallEnd::DependencyUnavailable)
             && view.messages[number]
                 .last_attempt()
                 .is_none_or(|(_, at)| began(Fault::DependencyOutage) > Some(at))
+            && !waits_for_completion(view, number)
+            && !began(Fault::DependencyOutage).is_some_and(|at| has_failed_once_on_each(view, number, at))
     };
     if [Fault::BrokerOutage, Fault::Disconnect, Fault::SourceDeleted]
         .into_iter()
@@ -171,6 +206,8 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     } else if instance.settings.has_breaker
         && !is_quiet(view)
         && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
+        // A full prefetch keeps a failed message at the broker.
+        && !instance.reported_since("prefetch", view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))
             .all(|it| it.not_ready_since.is_empty() && it.exit.is_none())

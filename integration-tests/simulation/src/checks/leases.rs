@@ -51,6 +51,8 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 .last(|step| {
                     step == Step::CallEnded(CallEnd::Succeeded)
                         || step.is_dead_letter()
+                        // A second copy replaces the dead letter without changing its row's state.
+                        || matches!(step, Step::DeadLetterReported(..))
                         || is_leased_call(step)
                 })
                 .filter(|it| it.step == Step::CallEnded(CallEnd::Succeeded));

@@ -29,7 +29,8 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
                 view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
             // A circuit breaker may spend no attempt for these failures.
             let has_failed_transaction = || {
-                message.steps.has(|step| step == Step::WriteLost { timed_out: true })
+                message.missed_deadline_at.is_some()
+                    || message.steps.has(|step| step == Step::WriteLost { timed_out: true })
                     || message.steps.count(|step| matches!(step, Step::WriteLost { .. })) > MAX_RERUNS
             };
             is_unordered

@@ -9,11 +9,11 @@ use aftercommit_inbox::dead_letters::State;
 use aftercommit_memory::driver::QueueKind;
 
 use super::attempts::delay_after;
-use super::view::View;
+use super::view::{InstanceView, View};
 use super::{LEASE, RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::scenario::faults::{Fault, SESSION_TIMEOUT};
-use crate::scenario::settings::Blocking;
+use crate::scenario::settings::{Blocking, Mode};
 use crate::scenario::traffic::NAMED_DELAY;
 
 /// PostgreSQL then ends a frozen instance's transactions.
@@ -40,6 +40,7 @@ impl Progress {
                         | Step::CallEnded(_)
                         | Step::Acknowledged(_)
                         | Step::Stored(_)
+                        | Step::StartsChanged(1..)
                         | Step::RowRemoved
                         | Step::WriteFailed
                 );
@@ -127,11 +128,10 @@ fn delay_from(view: &View<'_>, number: usize, step: Step) -> Option<Duration> {
         Step::LeaseAcquired { .. } => return (!message.is_applied).then_some(LEASE),
         Step::AttemptSpent(count) => delay_after(message, count)?,
         Step::Copied(QueueKind::RetryTier(delay)) => delay,
-        // A fault can delay the row, and the retry with it.
-        Step::Stored(State::Retrying) => match message.last_attempt() {
-            Some((count, _)) => delay_after(message, count)?,
-            None => RETRY_DELAYS[0],
-        },
+        // A fault can delay the row, and the retry with it. A named delay also follows a failure that spent no attempt.
+        Step::Stored(State::Retrying) => {
+            delay_after(message, message.last_attempt().map_or(1, |(count, _)| count))?
+        }
         _ => return None,
     };
     Some(delay)
@@ -150,9 +150,24 @@ fn can_work(view: &View<'_>) -> bool {
     !view.had(&OUTAGES, since)
         && view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + SESSION_TIMEOUT <= view.now)
         && view.running().any(|instance| !view.had_on(instance.number, &[Fault::Disconnect], since))
-        // A single lane waits for a frozen instance's claims, to keep the order of the source.
-        && (view.running().all(|it| it.settings.lanes != Some(1))
-            || view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + IDLE_IN_TRANSACTION_TIMEOUT <= view.now))
+        && !waits_for_frozen_claims(view)
         // A stopping instance keeps its partitions, and one with a full prefetch receives nothing from them.
         && view.instances_since(since).all(|instance| instance.stopping_at.is_none() && !instance.reported_since("prefetch", since))
+}
+
+/// A single lane waits for a frozen instance's claims, to keep the order of the source. The completion of a lease also waits in its
+/// lane, because its call must not be repeated.
+fn waits_for_frozen_claims(view: &View<'_>) -> bool {
+    let is_completing = |instance: &InstanceView| {
+        let has_finished_call = |number: &usize| {
+            let call = view.messages[*number].steps.last(|step| matches!(step, Step::CallEnded(_)));
+            call.is_some_and(|it| {
+                it.step == Step::CallEnded(CallEnd::Succeeded) && it.instance == Some(instance.number)
+            })
+        };
+        instance.settings.mode == Mode::Leased && view.pending.iter().any(has_finished_call)
+    };
+    let mut freezes = view.faults_since(&[Fault::Freeze], view.ago(TICK));
+    freezes.any(|freeze| freeze.began + IDLE_IN_TRANSACTION_TIMEOUT > view.now)
+        && view.running().any(|it| it.settings.lanes == Some(1) || is_completing(it))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_inbox::dead_letters::State;
 
-use super::RECOVERY_TIME;
+use super::{DEADLINE, RECOVERY_TIME};
 use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -54,6 +54,8 @@ struct Occurrences {
 pub(crate) struct MessageView {
     pub(crate) steps: Steps,
     pub(crate) is_applied: bool,
+    /// When a call last ended after its deadline, as in a frozen instance. That call has failed, whatever it returned.
+    pub(crate) missed_deadline_at: Option<Duration>,
     /// Whether it was dead-lettered after its last replay.
     pub(crate) is_dead: bool,
     pub(crate) row: Option<State>,
@@ -315,6 +317,14 @@ impl<'a> View<'a> {
             Step::Provisional => {
                 message.is_provisional = true;
                 message.provisional_dead_letters += usize::from(message.row == Some(State::Dead));
+            }
+            Step::CallEnded(_) => {
+                let is_its_call =
+                    |it: &&Entry| matches!(it.step, Step::Called(_)) && it.instance == entry.instance;
+                let call = message.steps.0.iter().rfind(is_its_call);
+                if call.is_some_and(|call| call.at + DEADLINE <= entry.at) {
+                    message.missed_deadline_at = Some(entry.at);
+                }
             }
             Step::AutoReplayed => {
                 let has_run =

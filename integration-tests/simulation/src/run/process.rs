@@ -19,7 +19,9 @@ use super::recorder::{RUNNING, Recorder};
 use crate::history::{Exit, Kind};
 
 /// A process that is polled this often at one instant is in a busy loop, which would stop the clock for ever.
-const MAX_POLLS: u64 = 200_000;
+const MAX_POLLS: usize = 200_000;
+/// A partitioned broker may deliver every earlier retry copy again, and skipping those takes no virtual time.
+const POLLS_PER_COPY: usize = 50;
 
 pub(super) struct Process {
     pub(super) instance: Option<usize>,
@@ -35,8 +37,10 @@ pub(super) struct Process {
 struct State {
     /// While it is frozen, the tasks that were woken.
     suspended: Option<Vec<Waker>>,
-    polls: u64,
+    polls: usize,
     checked_at: Option<Instant>,
+    /// The count of polls by which the clock must have advanced from there.
+    max_polls: usize,
 }
 
 impl Process {
@@ -83,10 +87,13 @@ impl Process {
             return false;
         }
         state.polls += 1;
-        if state.polls.is_multiple_of(MAX_POLLS)
-            && state.checked_at.replace(Instant::now()) == Some(Instant::now())
-        {
-            self.exit(Exit::Failed("it is in a busy loop".to_owned()));
+        if state.polls.is_multiple_of(MAX_POLLS) {
+            let has_clock_advanced = state.checked_at.replace(Instant::now()) != Some(Instant::now());
+            if has_clock_advanced {
+                state.max_polls = state.polls + MAX_POLLS + POLLS_PER_COPY * self.recorder.copies();
+            } else if state.polls >= state.max_polls {
+                self.exit(Exit::Failed("it is in a busy loop".to_owned()));
+            }
         }
         !self.has_exited()
     }

@@ -80,6 +80,12 @@ impl Recorder {
         self.began.elapsed() - self.state.lock().events.last().map_or(Duration::ZERO, |event| event.at)
     }
 
+    /// Counts the copies that the instances have published.
+    pub(super) fn copies(&self) -> usize {
+        let is_copy = |event: &&Event| matches!(event.kind, Kind::Message(_, Step::Copied(_)));
+        self.state.lock().events.iter().filter(is_copy).count()
+    }
+
     pub(super) fn is_applied(&self, number: usize) -> bool {
         self.state.lock().applied.contains(&number)
     }
