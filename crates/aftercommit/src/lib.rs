@@ -1,6 +1,6 @@
 //! A transactional inbox and outbox for RabbitMQ, Kafka, Pulsar and RocketMQ, with PostgreSQL, MySQL or SQLite.
 //!
-//! **Start with [`Service`]**, which runs a process's consumers and relay with the settings recommended for production. A consumer commits
+//! **Start with [`Service`]**, which runs a process's consumers and relay. A consumer keeps each key's order. It commits
 //! your handler's writes and the inbox record in one database transaction, and only then acknowledges the message. A crash causes a
 //! redelivery, which is skipped as a duplicate. The relay publishes the events that your transactions append to the outbox.
 //!
@@ -24,7 +24,7 @@
 //! async fn place(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
 //!     let mut tx = store.begin().await?;
 //!     sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
-//!     let placed = Event::of(&OrderPlaced { order_id })?.in_sequence(order_id, 1)?;
+//!     let placed = Event::of(&OrderPlaced { order_id })?.with_aggregate_id(order_id)?;
 //!     store.outbox().append(&mut tx, &placed).await?;
 //!     Ok(tx.commit().await?)
 //! }
@@ -37,7 +37,7 @@
 //!
 //! # async fn run() -> anyhow::Result<()> {
 //! let store = SqliteInbox::open("shop.db", Default::default()).await?;
-//! let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
+//! let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?;
 //! let router = Router::new().event(ship);
 //! Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
 //! # Ok(()) }
@@ -53,7 +53,7 @@
 //! | Open the database | [`sql::PgInbox`], [`sql::MySqlInbox`], [`sql::SqliteInbox`] |
 //! | Write events | [`EventType`], [`Event`], [`append`](outbox::OutboxStore::append), [`schedule`](outbox::OutboxStore::schedule) |
 //! | Handle events | [`Router`], [`Message`], [`Handled`] |
-//! | Control retries | [`Failure`], [`RetryPolicy`] |
+//! | Control retries and order | [`Failure`], [`RetryPolicy`], [`Subscription::unordered`] |
 //! | Test a service | [`testing::TestService`] |
 //! | Call another system from a handler | [`LeaseRouter`], [`Lease`], [`Consumer::leased`] |
 //! | Post messages to an application in another language | [`http::Endpoint`], [`Consumer::verified`] |
@@ -64,7 +64,8 @@
 //! ## Choosing a handler constructor
 //!
 //! Most services need only [`Router::event`]. Use one of these for messages without an event type, for another body format, or
-//! for batches. [`inbox::function`] lists the signatures of the `async fn`s.
+//! for batches. [`inbox::function`] lists the signatures of the `async fn`s. A `typed` one selects no event type, so it needs a router or
+//! [`Consumer::accept_mixed_types`].
 //!
 //! | The handler receives | From an `async fn` | From a closure that returns a boxed future |
 //! |---|---|---|
@@ -75,7 +76,6 @@
 //! | A batch of undecoded messages | [`raw_batch_fn`] | [`batch_fn`] |
 //!
 //! A handler that calls another system runs under a lease instead of in a transaction. Create it with [`LeaseRouter::event`].
-//! [`leased`] is called for every event type.
 //!
 //! [`sequenced`] wraps a transactional handler so that it applies each aggregate's events in sequence.
 //!
