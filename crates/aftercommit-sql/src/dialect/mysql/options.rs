@@ -30,7 +30,7 @@ pub struct MySqlInboxOptions {
 pub type MySqlOutboxOptions = MySqlInboxOptions;
 
 impl Default for MySqlInboxOptions {
-    /// No schema or prefix; XA transactions; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
+    /// No schema or prefix; plain transactions; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
     fn default() -> Self {
         Self {
             schema: None,
@@ -39,7 +39,7 @@ impl Default for MySqlInboxOptions {
             lock_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(60),
             accepted: Accepted::default(),
-            is_plain: false,
+            is_plain: true,
             handlers_may_commit: true,
             pool_size: None,
             has_implied_time_zone: false,
@@ -121,7 +121,7 @@ impl MySqlInboxOptions {
         Ok(self)
     }
 
-    /// Sets whether handlers run in plain transactions, which is recommended. The default is `false`, for one-phase XA transactions.
+    /// Sets whether handlers run in plain transactions, as by default. With `false`, they run in one-phase XA transactions.
     ///
     /// XA statements in the binary log stop some change data capture tools, and MySQL does not support them with replication filters.
     /// In exchange, XA lets the server refuse a handler's COMMIT and every statement that commits implicitly, such as DDL. In a plain

@@ -1,9 +1,9 @@
 //! A handler's transaction: its claims, its proof and its end.
 //!
-//! By default it is an XA transaction that commits in one phase, so it is never prepared and ends with its connection like any other. While
+//! On request it is an XA transaction, which commits in one phase, so it is never prepared and ends with its connection like any other. While
 //! it is active, the server refuses COMMIT, ROLLBACK and every statement that commits implicitly. Once the server has rolled it back, as after a
 //! deadlock, it refuses every write until the store ends it. Only the store knows its id, so a handler cannot. A [plain](super::plain)
-//! transaction detects what XA prevents.
+//! transaction, which is the default, detects what XA prevents.
 //!
 //! Each claim carries the transaction's random token. It tells new claims from duplicates whether or not the pool counts found rows, and
 //! the proof counts the claims that still have it. These statements run under the application's settings, so they depend on none.

@@ -156,10 +156,10 @@ impl PgInbox {
     /// Returns the schema that holds the tables, or in which [`migrate`](Self::migrate) will create them.
     ///
     /// Unless [`PgInboxOptions::schema`] is set, a new installation uses the first schema of the connection's
-    /// `search_path`. Tables that already exist in `public` stay in use, with a warning. Once the tables are found,
-    /// changes to the `search_path` have no effect.
+    /// `search_path`. Once the tables are found, changes to the `search_path` have no effect.
     ///
     /// # Errors
+    /// [`Fault::Refused`] if no schema is set and the tables are in `public` or later on the path, but not in its first schema.
     /// [`Fault::Unavailable`] if the server is unreachable.
     ///
     /// # Cancel safety
@@ -225,6 +225,7 @@ impl PgInbox {
             Ok(Location::Existing(schema)) => {
                 Ok(Arc::clone(installation.get_or_init(|| Installation::new(&schema, options))))
             }
+            Ok(Location::Ambiguous(error)) => Err(error),
             Ok(Location::New(schema)) => Ok(Installation::new(&schema, options)),
             Err(source) => Err(fault::statement_error("looking up the schema", source)),
         }

@@ -57,6 +57,10 @@ async fn statements_that_end_a_transaction_are_refused(sandbox: &Sandbox) {
     assert_eq!(sandbox.claims().await.unwrap().len(), 1);
 }
 
+fn xa_transactions() -> MySqlInboxOptions {
+    MySqlInboxOptions::default().plain_transactions(false)
+}
+
 async fn nothing_commits_after_an_ignored_deadlock(sandbox: &Sandbox) {
     migrated(sandbox).await;
     let ignores = "CREATE PROCEDURE {s}.ignores() BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
@@ -68,7 +72,7 @@ async fn nothing_commits_after_an_ignored_deadlock(sandbox: &Sandbox) {
         ("DO 0", "CALL ignores()", Ok(())),
     ] {
         let mut session =
-            claimed(&store_with(sandbox.server(), setup, MySqlInboxOptions::default()), "1").await;
+            claimed(&store_with(sandbox.server(), setup, xa_transactions()), "1").await;
         run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
         assert_eq!(deadlock(sandbox, session.connection(), statement).await, result);
         for statement in [
@@ -95,7 +99,7 @@ async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
     migrated(&sandbox).await;
     sandbox.execute("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
     let store =
-        store_with(sandbox.server(), "SET innodb_snapshot_isolation = ON", MySqlInboxOptions::default());
+        store_with(sandbox.server(), "SET innodb_snapshot_isolation = ON", xa_transactions());
     let mut session = claimed(&store, "1").await;
     run(session.connection(), "SELECT * FROM parents").await.unwrap();
     sandbox.execute("DELETE FROM {s}.parents; INSERT INTO {s}.parents VALUES (2)").await.unwrap();
@@ -200,7 +204,7 @@ async fn handler_can_use_temporary_tables_with_the_documented_setting(sandbox: &
     let store = store_with(
         sandbox.server(),
         "SET /*!80000 xa_detach_on_prepare = OFF, */ @unused = 0",
-        MySqlInboxOptions::default(),
+        xa_transactions(),
     );
     let mut session = claimed(&store, "1").await;
     let sql = "CREATE TEMPORARY TABLE work (value text); INSERT INTO work VALUES ('copied'); \
