@@ -2,6 +2,15 @@
 //!
 //! **This module is exempt from semver:** any release may change it.
 
+use aftercommit_inbox::{Consumer, InboxStore};
+
+/// Turns off the circuit breaker, pruning and the wait for servers. Each failure then spends an attempt, every record stays, and
+/// an outage fails the start.
+#[must_use]
+pub const fn bare<S: InboxStore>(consumer: Consumer<S>) -> Consumer<S> {
+    consumer.without_circuit_breaker().prune(false).wait_for_servers(false)
+}
+
 /// Decorators that inject crashes, errors, lost responses and delays into broker, store and handler calls.
 pub mod faults {
     pub use crate::faults::{

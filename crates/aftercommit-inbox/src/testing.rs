@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::dispatch::Dispatch;
 use crate::metrics::Metrics;
 use crate::scheduler::Scheduler;
-use crate::scheduler::breaker::{Breaker, Settings};
+use crate::scheduler::breaker::{Breaker, Selection, Settings};
 use crate::scheduler::holds::Until;
 
 /// All deliveries of a connection are lost when it ends.
@@ -75,9 +75,10 @@ pub(crate) fn dispatch(lanes: usize) -> Dispatch {
 }
 
 pub(crate) fn dispatch_counting_lost(lanes: usize, lost: Counter) -> Dispatch {
-    let subscription = Subscription::new("billing", "orders").unwrap();
+    let subscription = Subscription::new("billing", "orders").unwrap().unordered();
     let now = Instant::now();
-    let breaker = Breaker::new(Settings::default(), &subscription, "any", now);
+    let settings = Settings { selection: Selection::None, ..Settings::default() };
+    let breaker = Breaker::new(settings, &subscription, "any", now);
     let mut metrics = Metrics::new(&subscription.consumer, "any");
     Arc::get_mut(&mut metrics).unwrap().lost = lost;
     Dispatch::new(

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{FaultyHandler, FaultyStore, Script, Seam};
 use aftercommit_conformance::driver::inbox::{Effect, InboxSandbox};
 use aftercommit_conformance::driver::poll::Pacer;
@@ -75,7 +76,7 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
         let until_stored = fails_until_stored.then(|| script.clone());
         let handler =
             TestHandler { database: Arc::clone(&self.database), seen: Mutex::default(), until_stored };
-        let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()));
+        let consumer = bare(Consumer::new(store, FaultyHandler::new(handler, script.clone())));
         Ok(consumer.max_batch(batch).shutdown_timeout(Duration::from_secs(5)))
     }
 

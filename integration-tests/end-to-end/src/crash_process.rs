@@ -39,7 +39,7 @@ pub fn subscription(source: &str) -> Subscription {
     let retry = RetryPolicy::new([])
         .and_then(|policy| policy.with_crash_limit(CRASH_LIMIT))
         .expect("a non-zero limit");
-    let subscription = Subscription::new(source, source).expect("valid names");
+    let subscription = Subscription::new(source, source).expect("valid names").failures_at_broker();
     subscription.with_retry(retry).with_prefetch(20).expect("non-zero")
 }
 

@@ -40,7 +40,7 @@ impl Queue {
         let broker = broker.unwrap_or_else(|error| {
             panic!("{error}\nThe tests need RabbitMQ: start it with `cargo xtask services up rabbitmq`")
         });
-        let subscription = Subscription::new(consumer, queue).expect("valid names");
+        let subscription = Subscription::new(consumer, queue).expect("valid names").failures_at_broker();
         broker.declare(&subscription).await.expect("a new queue");
         Self { broker, subscription, url: url.to_owned() }
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::{Consumer, Handled, Handler, Running, metric};
 use aftercommit_sql::PgInbox;
@@ -74,7 +75,7 @@ impl TestHandler {
     /// A consumer with this handler, whose metrics are recorded.
     pub fn consumer(&self, database: &Database) -> Consumer<PgInbox> {
         Metrics::install();
-        Consumer::new(database.inbox(), self.clone())
+        bare(Consumer::new(database.inbox(), self.clone()))
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Instant, Message)>> {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::inbox::InboxFixture as _;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_end_to_end::inbox_fixtures::SqliteInboxFixture;
@@ -23,8 +24,11 @@ async fn distinct_messages_add_no_metric_series() {
     let database = SqliteInboxFixture.open("closed_labels").await.unwrap();
     let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
     let retry = RetryPolicy::new([Duration::from_millis(1)]).unwrap();
-    let subscription =
-        Subscription::new("labels", "orders").unwrap().with_binding("events", "#").with_retry(retry);
+    let subscription = Subscription::new("labels", "orders")
+        .unwrap()
+        .failures_at_broker()
+        .with_binding("events", "#")
+        .with_retry(retry);
     broker.declare(&subscription).await.unwrap();
     let handler = handler_fn(|_: &mut SqliteConnection, message: &Message| {
         let id = String::from_utf8_lossy(message.id.as_deref().unwrap()).into_owned();
@@ -39,7 +43,7 @@ async fn distinct_messages_add_no_metric_series() {
             }
         })
     });
-    let consumer = Consumer::new(database.store().await.unwrap(), handler);
+    let consumer = bare(Consumer::new(database.store().await.unwrap(), handler));
     let running = consumer.start(Arc::new(broker.connect()), subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let mut known = None;

@@ -16,7 +16,7 @@ pub fn unique(label: &str) -> String {
 
 /// An undeclared subscription of the consumer `tester` to a source with a [`unique`] name.
 pub fn subscription(label: &str) -> Subscription {
-    Subscription::new("tester", unique(label)).unwrap()
+    Subscription::new("tester", unique(label)).unwrap().unordered().failures_at_broker()
 }
 
 /// The body as text. An absent body is empty.

@@ -40,6 +40,7 @@ impl Facts {
     fn activity(&mut self, minutes_ago: u64) -> &mut Activity {
         let it = add(&mut self.0.activity, Activity::default());
         (it.consumer, it.source, it.minutes_ago) = ("c".into(), "s".into(), minutes_ago);
+        it.failures = FailureStorage::Broker;
         it
     }
 

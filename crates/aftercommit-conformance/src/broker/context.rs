@@ -41,7 +41,7 @@ impl TestContext {
         prefetch: u16,
     ) -> Result<Self, BoxError> {
         let broker = sandbox.connect().await?;
-        let subscription = sandbox.subscription("first", "topic")?.with_prefetch(prefetch)?;
+        let subscription = sandbox.at_broker("first", "topic")?.with_prefetch(prefetch)?;
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
         let to = sandbox.destination("topic");

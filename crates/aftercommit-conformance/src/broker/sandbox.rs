@@ -248,6 +248,13 @@ pub trait BrokerSandbox: Send + Sync {
     }
 }
 
+impl dyn BrokerSandbox + '_ {
+    /// Returns a [subscription](BrokerSandbox::subscription) with failures at the broker. It stays unordered if a test moves them.
+    pub(crate) fn at_broker(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
+        Ok(self.subscription(consumer, topic)?.unordered().failures_at_broker())
+    }
+}
+
 fn cannot(what: &str) -> BoxError {
     format!("this sandbox cannot {what}: implement the method or declare the ability absent").into()
 }

@@ -7,6 +7,7 @@ use aftercommit_inbox::{Consumer, Health, InboxStore, Outcome, Running};
 
 use super::recorder::TestRecorder;
 use crate::broker::BrokerSandbox;
+use crate::driver::bare;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
 use crate::support::{TestResult, ensure};
 
@@ -58,8 +59,9 @@ impl<S: InboxStore> ConsumerSetup<S> {
     ) -> Self {
         let store = FaultyStore::new(store, script.clone());
         let (outage, starts) = (store.outage(), store.starts());
-        let consumer =
-            consumer(store).check_every(Duration::from_millis(200)).shutdown_timeout(Duration::from_secs(45));
+        let consumer = bare(consumer(store))
+            .check_every(Duration::from_millis(200))
+            .shutdown_timeout(Duration::from_secs(45));
         Self { consumer, outage, starts }
     }
 

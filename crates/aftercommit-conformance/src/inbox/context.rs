@@ -48,7 +48,7 @@ impl<S: InboxStore> TestContext<S> {
         failures: FailureStorage,
     ) -> Result<Self, BoxError> {
         let broker = sandbox.connect().await?;
-        let mut subscription = sandbox.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
+        let mut subscription = sandbox.at_broker(CONSUMER, TOPIC)?.with_retry(short_retries());
         subscription.failures = failures;
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);

@@ -23,7 +23,7 @@ impl<S: InboxStore> TestContext<S> {
 
     /// Another subscription with the same storage.
     pub(crate) fn subscription_of(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
-        let mut subscription = self.sandbox.subscription(consumer, topic)?;
+        let mut subscription = self.sandbox.at_broker(consumer, topic)?;
         subscription.failures = self.subscription.failures;
         Ok(subscription)
     }

@@ -35,7 +35,7 @@ impl<S: OutboxStore> TestContext<S> {
         database: Arc<dyn OutboxSandbox<S>>,
     ) -> Result<Self, BoxError> {
         let broker = sandbox.connect().await?;
-        let subscription = sandbox.subscription("inventory", "orders")?.with_prefetch(1000)?;
+        let subscription = sandbox.at_broker("inventory", "orders")?.with_prefetch(1000)?;
         broker.declare(&subscription).await?;
         let to = sandbox.destination("orders");
         let clock_task = tokio::spawn(tick(Arc::clone(&sandbox)));

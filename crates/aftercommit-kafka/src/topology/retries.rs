@@ -76,7 +76,7 @@ mod tests {
 
     fn subscription(delays: &[Duration]) -> Subscription {
         let policy = RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO);
-        Subscription::new("billing", "orders").unwrap().with_retry(policy)
+        Subscription::new("billing", "orders").unwrap().failures_at_broker().with_retry(policy)
     }
 
     #[test]

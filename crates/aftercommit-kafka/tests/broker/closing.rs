@@ -79,7 +79,7 @@ impl Fixture {
         let server = NODES.shared().await.unwrap();
         let config = config_at(&server.bootstrap());
         let config = config.with_partitions(1).unwrap();
-        let subscription = Subscription::new("billing", unique("closing")).unwrap();
+        let subscription = Subscription::new("billing", unique("closing")).unwrap().failures_at_broker();
         connect(config).await.unwrap().declare(&subscription).await.unwrap();
         Self { route: server.route().unwrap(), server, subscription }
     }

@@ -90,7 +90,7 @@ async fn graceful_rebalance_flags_no_redeliveries() {
 async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
     let server = NODES.shared().await.unwrap();
     let (route, subscription) =
-        (server.route().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
+        (server.route().unwrap(), Subscription::new("tester", unique("crash")).unwrap().failures_at_broker());
     let subscription = subscription.with_prefetch(10).unwrap();
     let survivor = member(&server.bootstrap(), SESSION).await;
     survivor.declare(&subscription).await.unwrap();

@@ -29,7 +29,11 @@ fn policy(delays: &[Duration]) -> RetryPolicy {
 }
 
 fn subscription(consumer: &str, topic: &str) -> Subscription {
-    Subscription::new(consumer, topic).unwrap().with_retry(policy(&[SHORT, LONG]))
+    Subscription::new(consumer, topic)
+        .unwrap()
+        .unordered()
+        .failures_at_broker()
+        .with_retry(policy(&[SHORT, LONG]))
 }
 
 async fn clean_up(subscriptions: &[&Subscription]) {
@@ -94,7 +98,11 @@ async fn retry_is_delivered_when_due_and_only_to_its_consumer() {
 async fn waiting_retry_blocks_no_other_message() {
     const HOUR: Duration = Duration::from_secs(3600);
     let broker = broker(config().with_partitions(1).unwrap()).await;
-    let own = Subscription::new("tester", unique("meanwhile")).unwrap().with_prefetch(1).unwrap();
+    let own = Subscription::new("tester", unique("meanwhile"))
+        .unwrap()
+        .failures_at_broker()
+        .with_prefetch(1)
+        .unwrap();
     let own = own.with_retry(policy(&[SHORT, HOUR]));
     broker.declare(&own).await.unwrap();
     let publisher = broker.publisher().await.unwrap();

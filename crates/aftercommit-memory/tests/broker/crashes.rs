@@ -18,7 +18,7 @@ const POISON_ID: &str = "2";
 type Applied = Arc<Mutex<BTreeSet<String>>>;
 
 fn subscription() -> Subscription {
-    Subscription::new("billing", "orders").unwrap().with_prefetch(2).unwrap()
+    Subscription::new("billing", "orders").unwrap().failures_at_broker().with_prefetch(2).unwrap()
 }
 
 async fn server() -> MemoryBroker {

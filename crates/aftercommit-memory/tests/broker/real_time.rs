@@ -12,7 +12,7 @@ const WAIT: Duration = Duration::from_secs(90);
 
 async fn broker(settings: Settings) -> (MemoryBroker, Subscription, Box<dyn Publisher>) {
     let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..settings });
-    let subscription = Subscription::new("inventory", "orders").unwrap();
+    let subscription = Subscription::new("inventory", "orders").unwrap().failures_at_broker();
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     (broker, subscription, publisher)

@@ -59,7 +59,7 @@ async fn released_messages_return_in_the_order_of_release() {
 
 #[tokio::test(start_paused = true)]
 async fn sources_of_an_ordered_subscription_do_not_compete() {
-    let (broker, ordered) = (broker(Competing).await, subscription().ordered());
+    let (broker, ordered) = (broker(Competing).await, subscription().failures_in_database().ordered());
     let mut active = broker.source(&ordered).await.unwrap();
     let mut standby = broker.source(&ordered).await.unwrap();
     publish(&broker, ["a1", "a2"].map(order)).await;

@@ -12,7 +12,7 @@ pub(crate) const MODES: [Distribution; 3] =
     [Distribution::Competing, Distribution::SingleActive, Distribution::Partitioned(2)];
 
 pub(crate) fn subscription() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
+    Subscription::new("billing", "orders").unwrap().failures_at_broker()
 }
 
 pub(crate) async fn broker(distribution: Distribution) -> MemoryBroker {

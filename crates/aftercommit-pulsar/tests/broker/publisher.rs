@@ -162,7 +162,7 @@ async fn with_schema() -> (String, String) {
 async fn consuming_and_dead_lettering_work_when_schemas_are_enforced() {
     let (namespace, name) = with_schema().await;
     let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", &name).unwrap();
+    let subscription = Subscription::new("tester", &name).unwrap().failures_at_broker();
     broker.declare(&subscription).await.unwrap();
     operate_on(&name, |operator, name| operator.publish(name, &["by schema"])).await;
     let mut source = broker.source(&subscription).await.unwrap();

@@ -68,7 +68,12 @@ impl Topic {
     }
 
     pub(crate) fn subscription(&self, prefetch: u16) -> Subscription {
-        Subscription::new(SUBSCRIPTION, &self.name).unwrap().with_prefetch(prefetch).unwrap()
+        Subscription::new(SUBSCRIPTION, &self.name)
+            .unwrap()
+            .unordered()
+            .failures_at_broker()
+            .with_prefetch(prefetch)
+            .unwrap()
     }
 
     pub(crate) async fn source(&self, prefetch: u16) -> Box<dyn Source> {

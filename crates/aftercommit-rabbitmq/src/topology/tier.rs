@@ -79,7 +79,7 @@ mod tests {
 
     fn subscription(delays: impl Into<Vec<Duration>>) -> Subscription {
         let retry = RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO);
-        Subscription::new("billing", "orders").unwrap().with_retry(retry)
+        Subscription::new("billing", "orders").unwrap().failures_at_broker().with_retry(retry)
     }
 
     #[test]

@@ -75,7 +75,7 @@ async fn full_queue_stores_exactly_the_confirmed_messages() {
             serde_json::json!({ "x-queue-type": kind, "x-max-length": 10, "x-overflow": "reject-publish" });
         management::queue(&name, &arguments);
         let broker = crate::support::broker(config()).await;
-        let queue = Queue::of(broker, Subscription::new("tester", name).unwrap());
+        let queue = Queue::of(broker, Subscription::new("tester", name).unwrap().failures_at_broker());
         let publisher = queue.publisher().await;
         let publishes = (0..1000).map(|n| {
             let to = if n % 5 == 0 {

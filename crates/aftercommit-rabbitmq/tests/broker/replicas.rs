@@ -83,8 +83,9 @@ async fn idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
         assert_eq!(block_in_place(|| cluster.leader(&subscription.source)).unwrap(), 0);
         sources.push(broker(config.clone()).await.source(&subscription).await.unwrap());
     }
-    let backlog = Subscription::new("tester", "backlog").unwrap().with_prefetch(1).unwrap();
-    let leaderless = Subscription::new("tester", "leaderless").unwrap();
+    let backlog =
+        Subscription::new("tester", "backlog").unwrap().failures_at_broker().with_prefetch(1).unwrap();
+    let leaderless = Subscription::new("tester", "leaderless").unwrap().failures_at_broker();
     for (subscription, leader) in [(&backlog, node), (&leaderless, &cluster.nodes()[1])] {
         let broker = broker(Config::new(&leader.amqp_url()).unwrap()).await;
         broker.declare(&subscription.clone().with_retry(RetryPolicy::new([]).unwrap())).await.unwrap();

@@ -116,7 +116,7 @@ async fn cancelled_recv_loses_no_delivery() {
 #[tokio::test]
 async fn missing_queue_is_a_permanent_error_that_names_it() {
     let queue = Queue::new("present").await;
-    let missing = Subscription::new("tester", "test.not.there").unwrap();
+    let missing = Subscription::new("tester", "test.not.there").unwrap().failures_at_broker();
     let error = queue.broker.source(&missing).await.err().unwrap();
     assert!(error.to_string().contains("test.not.there"), "{error}");
     assert!(!error.is_retryable());

@@ -52,7 +52,7 @@ async fn retry_returns_intact_after_its_delay_to_its_own_consumer_only() {
         let broker = broker(config().with_queue_type(kind)).await;
         let exchange = unique("exchange");
         let [queue, other] = ["tester", "other"].map(|consumer| {
-            let subscription = Subscription::new(consumer, unique("tiers")).unwrap();
+            let subscription = Subscription::new(consumer, unique("tiers")).unwrap().failures_at_broker();
             let subscription =
                 subscription.with_binding(&exchange, "order").with_retry(retry(&[SHORT, LONGER]));
             Queue::of(broker.clone(), subscription)

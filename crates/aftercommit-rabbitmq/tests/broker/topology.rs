@@ -66,7 +66,10 @@ async fn declared_topology_passes_the_check_and_routes_messages() {
 async fn missing_parts_are_refused_and_named() {
     let broker = broker(config()).await;
     let source = unique("missing");
-    let subscription = Subscription::new("tester", &source).unwrap().with_binding("test.no.exchange", "k");
+    let subscription = Subscription::new("tester", &source)
+        .unwrap()
+        .failures_at_broker()
+        .with_binding("test.no.exchange", "k");
     let own =
         ["dead", "retry.30s", "retry.5min", "retry.30min"].map(|own| format!("queue {source}.tester.{own}"));
     let mut expected = vec![format!("queue {source}")];
@@ -85,7 +88,10 @@ async fn missing_parts_are_refused_and_named() {
 async fn missing_binding_is_refused_with_the_command_that_fixes_it() {
     let broker = broker(config()).await;
     let (exchange, source) = (unique("exchange"), unique("unbound"));
-    let subscription = Subscription::new("tester", &source).unwrap().with_binding(&exchange, "order.created");
+    let subscription = Subscription::new("tester", &source)
+        .unwrap()
+        .failures_at_broker()
+        .with_binding(&exchange, "order.created");
     let _queue = Queue::of(broker.clone(), subscription.clone());
     broker.declare(&subscription).await.unwrap();
     assert_eq!(check_with_policies(&*broker, &subscription).await, []);
@@ -100,7 +106,8 @@ async fn missing_binding_is_refused_with_the_command_that_fixes_it() {
     assert_eq!(check_with_policies(&*broker, &subscription).await, []);
 
     management::unbind(&source, &exchange, "order.created");
-    let wider = Subscription::new("tester", &source).unwrap().with_binding(&exchange, "order.*");
+    let wider =
+        Subscription::new("tester", &source).unwrap().failures_at_broker().with_binding(&exchange, "order.*");
     broker.declare(&wider).await.unwrap();
     assert_eq!(
         check_with_policies(&*broker, &subscription).await,
@@ -227,10 +234,11 @@ async fn missing_permissions_are_refused() {
 #[tokio::test]
 async fn names_beyond_255_bytes_are_refused_before_anything_is_sent() {
     let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", "q".repeat(250)).unwrap();
+    let subscription = Subscription::new("tester", "q".repeat(250)).unwrap().failures_at_broker();
     assert_eq!(broker.dead_letter(&subscription).routing_key.len(), 250 + ".tester.dead".len());
     // The dead-letter queue's name would fit, but the tiers' names do not.
-    let nearly = Subscription::new("tester", "q".repeat(255 - ".tester.dead".len())).unwrap();
+    let nearly =
+        Subscription::new("tester", "q".repeat(255 - ".tester.dead".len())).unwrap().failures_at_broker();
     for subscription in [subscription, nearly] {
         for result in [broker.declare(&subscription).await, broker.check(&subscription).await.map(|_| ())] {
             assert!(matches!(result, Err(BrokerError::Config(_))), "{result:?}");

@@ -18,7 +18,10 @@ use crate::support::{TIMEOUT, body, consume, declared, mqadmin, publish, send, s
 async fn messages_are_exchanged_with_the_java_client_in_both_directions() {
     let url = shared_url("fifo=true&id=key&tags=from-java");
     let (broker, subscription) = declared(&url).await;
-    broker.declare(&Subscription::new("java", &subscription.source).unwrap()).await.unwrap();
+    broker
+        .declare(&Subscription::new("java", &subscription.source).unwrap().failures_at_broker())
+        .await
+        .unwrap();
     for number in 1..=3 {
         let message = Message::new(format!("rust {number}")).with_id(format!("evt-{number}"));
         let to = Destination::new(&subscription.source).with_routing_key("from-rust");

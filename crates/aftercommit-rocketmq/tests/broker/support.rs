@@ -35,7 +35,10 @@ pub(crate) async fn connect(url: &str) -> Arc<dyn Broker> {
 
 /// A subscription of `billing` to a new topic.
 pub(crate) fn subscription() -> Subscription {
-    Subscription::new("billing", format!("test-{}", uuid::Uuid::new_v4().simple())).unwrap()
+    Subscription::new("billing", format!("test-{}", uuid::Uuid::new_v4().simple()))
+        .unwrap()
+        .unordered()
+        .failures_at_broker()
 }
 
 pub(crate) async fn declared(url: &str) -> (Arc<dyn Broker>, Subscription) {

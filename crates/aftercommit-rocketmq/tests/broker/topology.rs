@@ -60,7 +60,7 @@ async fn new_group_starts_at_the_oldest_message() {
     for text in ["1", "2", "3"] {
         send(&*broker, &first, Message::new(text)).await;
     }
-    let second = aftercommit_core::Subscription::new("shipping", &first.source).unwrap();
+    let second = aftercommit_core::Subscription::new("shipping", &first.source).unwrap().failures_at_broker();
     broker.declare(&second).await.unwrap();
     assert_eq!(body(&*consume(&mut broker.source(&second).await.unwrap()).await), "1");
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, Message, MessageId, RetryPolicy};
 use aftercommit_inbox::dead_letters::{Bulk, DeadLetterFilter, Query, State, StoredFailures};
 use aftercommit_inbox::driver::Session as _;
@@ -188,7 +189,7 @@ fn order(key: &str, number: u64) -> Message {
 async fn routing<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Consumer<AnyStore> {
     let router =
         Router::new().on_type("order", it.recorder.clone()).on("refund", refund_version, it.recorder.clone());
-    Consumer::new(it.any_store().await, router)
+    bare(Consumer::new(it.any_store().await, router))
 }
 
 async fn deploy<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Running {

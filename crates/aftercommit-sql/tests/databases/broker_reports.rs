@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::environment;
 use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::driver::source::LossRecorder;
@@ -40,7 +41,8 @@ struct Reporting {
 
 impl Reporting {
     async fn start(self: &Arc<Self>, store: impl Store) -> Running {
-        self.run(Consumer::new(AnyStore::full(store), Recorder::default()).operator_control(false)).await
+        self.run(bare(Consumer::new(AnyStore::full(store), Recorder::default())).operator_control(false))
+            .await
     }
 
     async fn run(self: &Arc<Self>, consumer: Consumer<AnyStore>) -> Running {
@@ -219,7 +221,7 @@ fn deleted_queue_is_declared_again_only_on_request_and_after_its_loss_is_recorde
         in_virtual_time(async {
             let broker = Arc::new(Reporting::default());
             let database = model::Database::new(environment::now_utc());
-            let consumer = Consumer::new(AnyStore::full(database.connect(4)), Recorder::default());
+            let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), Recorder::default()));
             let running = broker.run(consumer.declare_when_missing(declares)).await;
             database.set_available(false);
             broker.inner.delete_queue("orders");
@@ -297,8 +299,10 @@ fn derived_retention_follows_the_window_and_prunes_nothing_while_it_is_unknown()
             let database = Database::model().await;
             let retention =
                 Retention::for_republished_sources(&*broker, &[&billing_orders()], 2 * HOUR).await;
-            let consumer =
-                Consumer::new(AnyStore::full(database.sandbox.store(4).await.unwrap()), Recorder::default());
+            let consumer = bare(Consumer::new(
+                AnyStore::full(database.sandbox.store(4).await.unwrap()),
+                Recorder::default(),
+            ));
             let running = broker.run(consumer.retention(retention.unwrap().unwrap())).await;
             let outgoing = Outgoing::new(
                 Destination::new("").with_routing_key("orders"),

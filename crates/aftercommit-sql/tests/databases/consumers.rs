@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::identity::position;
 use aftercommit_core::{Broker, Failure, IdPolicy, Message, Origin, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Lease, Outcome, Running, handler_fn, leased};
@@ -23,10 +24,10 @@ on_each_database!(
 );
 
 fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<AnyStore> {
-    Consumer::new(
+    bare(Consumer::new(
         AnyStore::full(database.store.clone()),
         handler_fn(|_: &mut AnySession, _: &Message| Box::pin(async { Ok(Handled::Applied) })),
-    )
+    ))
 }
 
 async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message) {
@@ -46,9 +47,9 @@ async fn more_subscriptions_than_connections_leave_two_connections_free<S: Store
     database: &Database<S>,
 ) {
     let broker = crate::sandbox::broker();
-    let subscriptions = Vec::from_iter(
-        (0..12).map(|number| Subscription::new("billing", format!("orders-{number}")).unwrap()),
-    );
+    let subscriptions = Vec::from_iter((0..12).map(|number| {
+        Subscription::new("billing", format!("orders-{number}")).unwrap().failures_at_broker()
+    }));
     for (number, subscription) in subscriptions.iter().cycle().take(36).enumerate() {
         send(&*broker, subscription, Message::new("").with_id(number.to_string())).await;
     }
@@ -100,7 +101,7 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
             Ok(Handled::Applied)
         })
     });
-    let running = Consumer::leased(AnyStore::full(database.store.clone()), handler)
+    let running = bare(Consumer::leased(AnyStore::full(database.store.clone()), handler))
         .accept_mixed_types()
         .start(broker, subscription)
         .await
@@ -137,7 +138,8 @@ async fn slow_key_does_not_delay_other_keys() {
             Ok(Handled::Applied)
         })
     });
-    let running = Consumer::new(database.store.clone(), handler).start(broker, subscription).await.unwrap();
+    let running =
+        bare(Consumer::new(database.store.clone(), handler)).start(broker, subscription).await.unwrap();
     assert_eq!(outcomes(&running, 50).await, [50, 0]);
     others_done.cancel();
     assert_eq!(outcomes(&running, 60).await, [60, 0]);

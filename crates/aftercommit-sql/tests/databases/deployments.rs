@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::handling::Handling;
 use aftercommit_core::{Failure, Fault, Message};
 use aftercommit_inbox::dead_letters::State;
@@ -141,7 +142,7 @@ async fn only_messages_that_are_new_in_a_rebuild_append_events<S: ProducerStore>
         let start = async |fails| {
             let store = database.other_store().await;
             let outbox = store.new_outbox();
-            let consumer = consumer(store, Announcer { outbox, fails });
+            let consumer = bare(consumer(store, Announcer { outbox, fails }));
             consumer.start(Arc::new(it.broker.connect()), it.subscription.clone()).await.unwrap()
         };
         it.send(history()).await;

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{EventType, Failure, Message, RetryPolicy};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{
@@ -73,7 +74,7 @@ async fn run(
     )
     .await;
     harness.send(messages.iter().map(|&(id, body)| Message::new(body).with_id(id).with_type(id))).await;
-    let running = harness.start(consumer(database.other_store().await).accept_mixed_types()).await;
+    let running = harness.start(bare(consumer(database.other_store().await)).accept_mixed_types()).await;
     let rows = Vec::from_iter((dead_letters > 0).then_some((State::Dead, dead_letters as u64)));
     harness.expect(messages.len() - dead_letters, &rows).await;
     stop(running).await;

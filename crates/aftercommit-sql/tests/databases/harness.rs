@@ -4,6 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{Record, Scope};
@@ -67,7 +68,7 @@ impl<S: InboxStore> Handler<S> for Recorder {
 
 /// The subscription of `billing` to the queue `orders`, with failures at the broker.
 pub(crate) fn billing_orders() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
+    Subscription::new("billing", "orders").unwrap().unordered().failures_at_broker()
 }
 
 /// A message whose id and body are `key-number`.
@@ -144,12 +145,12 @@ impl<'a, S: Store> Harness<'a, S> {
         let store = self.any_store().await;
         let recorder = self.recorder.clone();
         match mode {
-            Mode::Single => Consumer::new(store, recorder),
-            Mode::Batch => Consumer::new(store, recorder).max_batch(5),
-            Mode::Lease => Consumer::leased(
+            Mode::Single => bare(Consumer::new(store, recorder)),
+            Mode::Batch => bare(Consumer::new(store, recorder)).max_batch(5),
+            Mode::Lease => bare(Consumer::leased(
                 store,
                 on_lease(move |lease| std::future::ready(recorder.call(lease.message()))),
-            )
+            ))
             .lanes(4),
         }
     }

@@ -27,6 +27,7 @@ async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(dat
     for consumer in ["billing", "stopped"] {
         let mut old = Activity::default();
         (old.consumer, old.source, old.handled) = (consumer.to_owned(), "retired".to_owned(), 1000);
+        old.failures = FailureStorage::Broker;
         control.record_activity(&old).await.unwrap();
     }
     database.store.edit(Edit::AgeActivity(HOUR)).await;

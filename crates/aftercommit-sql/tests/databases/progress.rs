@@ -162,7 +162,8 @@ async fn latest_success_of_each_source_is_kept<S: Store>(db: &Database<S>) {
 async fn concurrent_calls_get_their_own_results<S: Store>(db: &Database<S>) {
     let control = db.store.consumer_control();
     let failures = db.store.failure_store();
-    let scopes = ["a", "b", "c", "b"].map(|name| Scope::of(&Subscription::new(name, "orders").unwrap()));
+    let scopes =
+        ["a", "b", "c", "b"].map(|name| Scope::of(&Subscription::new(name, "orders").unwrap().unordered()));
     let call = async |scope: &Scope| {
         let mut instance = Instance::default();
         instance.consumer = scope.consumer.to_string();

@@ -20,7 +20,7 @@ on_each_database!(with_model [
 
 fn subscription(source: &str) -> Subscription {
     let retry = RetryPolicy::new([HOUR]).unwrap().blocking_keys();
-    Subscription::new("billing", source).unwrap().failures_in_database().with_retry(retry)
+    Subscription::new("billing", source).unwrap().unordered().with_retry(retry)
 }
 
 /// Each id with its objection, sorted.

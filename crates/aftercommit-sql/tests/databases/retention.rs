@@ -196,7 +196,7 @@ async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
 
 async fn prune_keeps_the_record_of_a_stored_message<S: Store>(db: &Database<S>) {
     for (consumer, id) in [("billing", "2-old"), ("shipping", "3-old")] {
-        let scope = Scope::of(&Subscription::new(consumer, "orders").unwrap());
+        let scope = Scope::of(&Subscription::new(consumer, "orders").unwrap().unordered());
         let record = Record::new(&scope, Arc::default(), MessageId::new(id).ok());
         db.store.failure_store().enqueue(&scope, &[record]).await.unwrap();
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker as _, Destination, Message, Subscription};
 use aftercommit_inbox::Consumer;
 use aftercommit_inbox::driver::deployment::declare;
@@ -36,7 +37,7 @@ struct Shop<'a, S> {
 }
 
 fn subscription(name: &str) -> Subscription {
-    Subscription::new(name, name).unwrap().with_binding("orders", "created").failures_in_database()
+    Subscription::new(name, name).unwrap().with_binding("orders", "created").unordered()
 }
 
 impl<'a, S: ProducerStore> Shop<'a, S> {
@@ -195,7 +196,7 @@ async fn consumer_that_declares_its_deleted_queue_leaves_a_gap_for_the_relay<S: 
     database: &Database<S>,
 ) {
     let shop = Shop::open(database).await;
-    let consumer = Consumer::new(database.sandbox.store(4).await.unwrap(), Recorder::default());
+    let consumer = bare(Consumer::new(database.sandbox.store(4).await.unwrap(), Recorder::default()));
     harness::stop(consumer.start(Arc::new(shop.broker.connect()), subscription("required")).await.unwrap())
         .await;
     stop(shop.start(shop.checking_every(HOUR)).await).await;

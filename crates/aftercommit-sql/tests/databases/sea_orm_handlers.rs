@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, Fault};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, typed_fn};
 use aftercommit_outbox::OutboxStore as _;
@@ -174,8 +175,9 @@ async fn entities_work_in_handlers_and_spawned_tasks() {
     let database = Database::sqlite().await;
     let harness = Harness::new(&database, billing_orders().failures_in_database()).await;
     harness.send([aftercommit_core::Message::new("1").with_id("a")]).await;
-    let running =
-        harness.start(Consumer::new(database.other_store().await, typed_fn(save)).accept_mixed_types()).await;
+    let running = harness
+        .start(bare(Consumer::new(database.other_store().await, typed_fn(save))).accept_mixed_types())
+        .await;
     harness.expect(1, &[]).await;
     stop(running).await;
 
@@ -263,7 +265,7 @@ async fn deadlock_in_a_nested_transaction_spends_no_attempt() {
         std::sync::Arc::new(State { schema, both_locked: Barrier::new(2), calls: AtomicUsize::new(0) });
     let running = harness
         .start(
-            Consumer::new(database.other_store().await, typed_fn(lock_both).with_state(state.clone()))
+            bare(Consumer::new(database.other_store().await, typed_fn(lock_both).with_state(state.clone())))
                 .accept_mixed_types(),
         )
         .await;

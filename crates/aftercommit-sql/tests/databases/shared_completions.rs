@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{Fault, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::driver::Session as _;
@@ -61,7 +62,7 @@ impl Calls {
     ) -> (Harness<'a, S>, Running) {
         let harness = Harness::new(database, billing_orders()).await;
         let store = FaultyStore::new(harness.any_store().await, script.clone());
-        let running = harness.start(Consumer::leased(store, handler).lanes(MESSAGES)).await;
+        let running = harness.start(bare(Consumer::leased(store, handler)).lanes(MESSAGES)).await;
         harness.send((0..MESSAGES).map(|key| message(&key.to_string(), 1))).await;
         eventually(async || self.started.load(SeqCst), MESSAGES).await;
         (harness, running)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Failure, Message, Subscription};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, Handler, InboxStore, Outcome, Running};
 use aftercommit_outbox::OutboxStore as _;
@@ -42,7 +43,7 @@ impl<S: InboxStore> Handler<S> for Gated {
 }
 
 async fn subscribe(broker: &dyn Broker, name: &str) -> Subscription {
-    let subscription = Subscription::new(name, name).unwrap().failures_in_database();
+    let subscription = Subscription::new(name, name).unwrap().unordered();
     broker.declare(&subscription).await.unwrap();
     subscription
 }
@@ -61,7 +62,7 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
     store.append(&Vec::from_iter(names.iter().cycle().zip(0..200).map(|(name, n)| event(name, n)))).await;
     for name in &names {
         let (consumer, subscription) =
-            (Consumer::new(store.clone(), handler.clone()), subscribe(&*broker, name).await);
+            (bare(Consumer::new(store.clone(), handler.clone())), subscribe(&*broker, name).await);
         consumers.push(consumer.start(Arc::clone(&broker), subscription).await.unwrap());
     }
     let consumers = consumers.into_iter().reduce(Running::join).unwrap();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::store::Act;
 use aftercommit_core::{
     Failure, FailureClass, Fault, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription,
@@ -182,8 +183,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
     const ODD: &str = "\0'; {failures} $1 \\ é";
     let odd =
         Message::new(ODD).with_id(&ODD[1..]).with_type(ODD.repeat(999)).with_key(b"\0\xff".repeat(9999));
-    let other =
-        Harness::new(database, Subscription::new("shipping", "orders").unwrap().failures_in_database()).await;
+    let other = Harness::new(database, Subscription::new("shipping", "orders").unwrap().unordered()).await;
     let harness = Harness::new(database, orders(hourly())).await;
     let running = harness.run(Mode::Single).await.join(other.run(Mode::Single).await);
     other.recorder.fail(ODD, 1, Failure::poison);
@@ -278,7 +278,7 @@ async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Databa
                 Ok(Handled::Applied)
             }
         });
-        harness.start(Consumer::leased(harness.any_store().await, handler).lanes(2)).await
+        harness.start(bare(Consumer::leased(harness.any_store().await, handler)).lanes(2)).await
     };
     let running = start().await.join(start().await);
     harness.expect(4, &[]).await;
@@ -356,7 +356,7 @@ async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(dat
         aftercommit_core::driver::chain(&started.unwrap_err())
     };
     let error = refusal(at_broker.clone().with_retry(hourly().blocking_dead_letters())).await;
-    assert!(error.contains("failures_in_database"), "{error}");
+    assert!(error.contains("failures_at_broker"), "{error}");
     database.store.execute("DROP TABLE {s}.inbox_failure_keys").await;
     let error = refusal(at_broker).await;
     assert!(error.contains("inbox_failure_keys"), "{error}");
@@ -377,7 +377,7 @@ async fn row_that_is_dead_lettered_during_its_handler_is_not_committed() {
             recorder.call(message)
         })
     });
-    let running = harness.start(Consumer::new(database.other_store().await, handler)).await;
+    let running = harness.start(bare(Consumer::new(database.other_store().await, handler))).await;
     harness.expect(1, &[(Dead, 1)]).await;
     assert_eq!(database.sandbox.claims().await.unwrap()[0].1, "a-1");
     stop(running).await;

@@ -115,7 +115,8 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
             (message, dead_letter)
         }));
         all.extend(dead_letters.iter().map(|(_, dead_letter)| (consumer, source, dead_letter.clone())));
-        store(database, &Subscription::new(consumer, source).unwrap(), dead_letters.into_iter()).await;
+        store(database, &Subscription::new(consumer, source).unwrap().unordered(), dead_letters.into_iter())
+            .await;
     }
     all.sort_by_key(|(.., dead_letter)| dead_letter.last_failed_at);
     for _ in 0..80 {

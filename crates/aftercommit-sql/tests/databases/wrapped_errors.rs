@@ -4,6 +4,7 @@ use std::io::ErrorKind::ConnectionReset;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{BoxError, Failure, FailureClass, Fault, Message, RetryPolicy};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, InboxStore, OnceError, handler_fn};
@@ -70,7 +71,7 @@ async fn expect_outage_only_if_disconnected<S: Store>(
             }
         })
     });
-    let running = harness.start(Consumer::new(database.other_store().await, handler)).await;
+    let running = harness.start(bare(Consumer::new(database.other_store().await, handler))).await;
     harness.send([Message::new("").with_id("lost")]).await;
     harness.expect(1, &[]).await;
     harness.send([Message::new("").with_id("foreign")]).await;

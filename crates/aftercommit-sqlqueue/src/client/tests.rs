@@ -30,7 +30,7 @@ impl Write for OversizedWrite {
 async fn full_disk_fails_only_the_write_that_does_not_fit() {
     let folder = tempfile::tempdir().unwrap();
     let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
-    queue.declare(&Subscription::new("billing", "orders").unwrap()).await.unwrap();
+    queue.declare(&Subscription::new("billing", "orders").unwrap().failures_at_broker()).await.unwrap();
     let publisher = queue.publisher().await.unwrap();
     let to = Destination::new("").with_routing_key("orders");
     let publishes = (0..9).map(|_| publisher.publish(Outgoing::new(to.clone(), Message::new("x"))));
@@ -91,7 +91,7 @@ async fn operations_that_make_a_message_visible_signal_a_change() {
         assert!(changes.has_changed().unwrap(), "{what} signalled no change");
         changes.mark_unchanged();
     };
-    let subscription = Subscription::new("billing", "orders").unwrap();
+    let subscription = Subscription::new("billing", "orders").unwrap().failures_at_broker();
     queue.declare(&subscription).await.unwrap();
     changed("a declaration");
     let to = Destination::new("").with_routing_key("orders");

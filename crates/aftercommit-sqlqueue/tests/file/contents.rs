@@ -59,7 +59,7 @@ async fn malformed_external_row_is_delivered() {
 #[tokio::test]
 async fn routing_by_exact_key_or_wildcard_stores_one_copy_per_queue() {
     let fixture = Fixture::new().await;
-    let every = Subscription::new("audit", "all").unwrap().with_binding("events", "#");
+    let every = Subscription::new("audit", "all").unwrap().failures_at_broker().with_binding("events", "#");
     let every = every.with_binding("events", "created").with_binding("", "all");
     fixture.queue.declare(&every).await.unwrap();
     let send = async |name: &str, key: &str| {

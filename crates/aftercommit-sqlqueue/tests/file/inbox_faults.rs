@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::chain;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, Outcome, Running};
@@ -63,7 +64,7 @@ impl Fixture {
     async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
-        let subscription = Subscription::new("billing", "orders").unwrap();
+        let subscription = Subscription::new("billing", "orders").unwrap().failures_at_broker();
         queue.declare(&subscription).await.unwrap();
         let fixture = Self { folder, queue: Arc::new(queue), subscription };
         fixture.store(1 << 30).migrate().await.unwrap();
@@ -109,7 +110,7 @@ impl Fixture {
 
     async fn start_with(&self, store: SqliteInbox, handler: EffectHandler) -> Running {
         let broker = Arc::clone(&self.queue);
-        Consumer::new(store, handler).start(broker, self.subscription.clone()).await.unwrap()
+        bare(Consumer::new(store, handler)).start(broker, self.subscription.clone()).await.unwrap()
     }
 
     async fn publish(&self) {
@@ -228,7 +229,7 @@ async fn consumer_recovers_after_a_corrupt_file_is_restored() {
     running.ended().await.unwrap();
     assert_eq!(fixture.depth().await, u64::try_from(MESSAGES).unwrap());
 
-    let consumer = Consumer::new(fixture.store(1 << 30), EffectHandler::default());
+    let consumer = bare(Consumer::new(fixture.store(1 << 30), EffectHandler::default()));
     let queue = Arc::clone(&fixture.queue);
     let refused = consumer.start(queue, fixture.subscription.clone()).await.unwrap_err();
     assert!(refused.is_retryable() && chain(&refused).contains("restore a backup"), "{refused:?}");

@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_hours(1);
 /// Three messages and two ordered sources.
 async fn setup(visibility: Duration) -> (Fixture, Box<dyn Source>, Box<dyn Source>) {
     let mut fixture = Fixture::with(|config| config.with_visibility(visibility).unwrap()).await;
-    fixture.subscription = fixture.subscription.ordered();
+    fixture.subscription = fixture.subscription.failures_in_database().ordered();
     fixture.send(&["1", "2", "3"]).await;
     let (first, second) = (fixture.source().await, fixture.source().await);
     (fixture, first, second)

@@ -33,7 +33,10 @@ impl Fixture {
         let folder = tempfile::tempdir().unwrap();
         let config = Config::at(folder.path().join("queue.db")).unwrap().with_visibility(VISIBILITY).unwrap();
         let queue = SqlQueue::connect(change(config)).await.unwrap();
-        let subscription = Subscription::new("billing", "orders").unwrap().with_binding("events", "created");
+        let subscription = Subscription::new("billing", "orders")
+            .unwrap()
+            .failures_at_broker()
+            .with_binding("events", "created");
         queue.declare(&subscription).await.unwrap();
         let publisher = Arc::from(queue.publisher().await.unwrap());
         Self { folder, queue, publisher, subscription }

@@ -31,7 +31,7 @@ pub(crate) fn config(file: &Path) -> Config {
 }
 
 pub(crate) fn subscription() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
+    Subscription::new("billing", "orders").unwrap().failures_at_broker()
 }
 
 pub(crate) struct Fixture {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use aftercommit_core::{
     Broker as _, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, SettleError,
@@ -79,7 +80,8 @@ async fn worker(file: PathBuf, inbox: PathBuf, script: Script, handler: EffectHa
     let queue = Arc::new(SqlQueue::connect(config(&file)).await.unwrap());
     let store = SqliteInbox::open(inbox, SqliteInboxOptions::default()).await.unwrap();
     let broker = Arc::new(FaultyBroker::new(queue, script.clone()));
-    let running = Consumer::new(store, handler).max_batch(20).start(broker, subscription()).await.unwrap();
+    let running =
+        bare(Consumer::new(store, handler)).max_batch(20).start(broker, subscription()).await.unwrap();
     println!("ready");
     let delaying_ack = async {
         script.delayed().await;

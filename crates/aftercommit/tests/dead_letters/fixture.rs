@@ -18,7 +18,10 @@ pub(crate) const DEAD: &str = "orders.billing.dead";
 
 pub(crate) fn subscription() -> Subscription {
     // The default policy would need a retry tier, which these tests do not use.
-    Subscription::new("billing", QUEUE).unwrap().with_retry(RetryPolicy::new([]).unwrap())
+    Subscription::new("billing", QUEUE)
+        .unwrap()
+        .failures_at_broker()
+        .with_retry(RetryPolicy::new([]).unwrap())
 }
 
 pub(crate) async fn broker(time: Time) -> MemoryBroker {
@@ -69,7 +72,8 @@ pub(crate) async fn dead_letter_all(broker: &dyn Broker, ids: &[&str]) {
 pub(crate) async fn content(broker: &MemoryBroker, queue: &str) -> Vec<Arc<Message>> {
     let depth = broker.depth(queue).unwrap();
     assert_eq!(depth.unsettled, 0, "{queue} has unsettled deliveries");
-    let mut source = broker.source(&Subscription::new("reader", queue).unwrap()).await.unwrap();
+    let mut source =
+        broker.source(&Subscription::new("reader", queue).unwrap().failures_at_broker()).await.unwrap();
     let mut found = Vec::new();
     while found.len() < depth.total() {
         found.extend(

@@ -14,6 +14,7 @@ use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{
     Broker, Consumer, DeadLetters, Failure, FailureClass, Handled, Message, Running, handler_fn,
 };
+use aftercommit_conformance::driver::bare;
 use tempfile::TempDir;
 use test_support::until::{TIMEOUT, until};
 
@@ -52,7 +53,7 @@ impl Shop {
             })
         });
         let broker = Arc::new(self.broker.connect());
-        Consumer::new(self.inbox.clone(), handler).start(broker, subscription()).await.unwrap()
+        bare(Consumer::new(self.inbox.clone(), handler)).start(broker, subscription()).await.unwrap()
     }
 
     fn dead_letters(&self) -> DeadLetters {

@@ -9,6 +9,7 @@ use aftercommit::inbox::driver::Session;
 use aftercommit::memory::Time;
 use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlx};
 use aftercommit::{Broker, Consumer, Destination, Handled, Message, Outgoing, handler_fn};
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{Fault, FaultyBroker, Script, Seam, Side};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -42,7 +43,7 @@ async fn isolated_message_waits_a_bounded_time_for_a_dead_letter_in_flight() {
     let script = Script::record().at(Seam::Publish, Side::Before, 0, Fault::Delay);
     let slow = Arc::new(FaultyBroker::new(Arc::new(broker.connect()), script.clone()));
     let started = Instant::now();
-    let running = Consumer::new(inbox, handler).lanes(1).start(slow, subscription).await.unwrap();
+    let running = bare(Consumer::new(inbox, handler)).lanes(1).start(slow, subscription).await.unwrap();
     let called = timeout(Duration::from_secs(60), calls.recv()).await.unwrap().unwrap();
     assert!(script.has_fired() && called - started >= Duration::from_secs(1), "{:?}", called - started);
     script.release();

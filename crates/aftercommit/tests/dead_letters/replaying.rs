@@ -19,7 +19,7 @@ async fn run(dead_letters: DeadLetters, filter: DeadLetterFilter, bulk: Bulk) ->
 #[tokio::test(start_paused = true)]
 async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
     let broker = broker(Time::Virtual).await;
-    let other = Subscription::new("audit", "audit").unwrap().with_binding("events", "#");
+    let other = Subscription::new("audit", "audit").unwrap().failures_at_broker().with_binding("events", "#");
     broker.declare(&other).await.unwrap();
     let mut tombstone = Message::default();
     tombstone.key = Some("order-7".into());

@@ -155,9 +155,15 @@ async fn each_change_that_can_lose_double_or_reorder_warns_once() {
     let by_field: Deploy = |it, own| {
         it.service().consumer_with(own, |store| Consumer::new(store, handler()).ids(IdPolicy::json("/id")))
     };
+    let unordered: Deploy = |it, own| service(it, own.unordered());
     let changes: [(&str, Deploy, Deploy, &str); 4] = [
-        ("unordered", |it, own| service(it, own.ordered()), service, "restore Subscription::ordered"),
-        ("unstored", service, |it, own| service(it, own).failures_in_database(false), "--failures database"),
+        ("unordered", service, unordered, "remove `unordered`"),
+        (
+            "unstored",
+            unordered,
+            |it, own| service(it, own).failures_in_database(false),
+            "--failures database",
+        ),
         ("reidentified", service, by_field, "Consumer::former_ids"),
         ("unrouted", routed, service, "another service uses the same consumer name"),
     ];

@@ -28,7 +28,7 @@ async fn with_keyless_messages(subscriptions: &[Subscription], ids: &[&'static s
 #[tokio::test]
 async fn ordered_subscription_does_not_order_the_keyless_messages_of_another() {
     let blocking = RetryPolicy::default().blocking_dead_letters();
-    let both = [orders("mail").failures_in_database().with_retry(blocking), orders("stock").ordered()];
+    let both = [orders("mail").with_retry(blocking), orders("stock").ordered()];
     let it = with_keyless_messages(&both, &["a-poison", "a2"]).await;
     let consumer = Consumer::new(it.store.clone(), handler());
     let running = consumer.start_all(Arc::new(it.broker.connect()), both).await.unwrap();
@@ -40,7 +40,7 @@ async fn ordered_subscription_does_not_order_the_keyless_messages_of_another() {
 #[tokio::test]
 async fn handler_that_begins_a_second_transaction_spends_its_attempts() {
     let once = RetryPolicy::new([Duration::from_millis(1)]).unwrap();
-    let mail = [orders("mail").failures_in_database().with_retry(once)];
+    let mail = [orders("mail").with_retry(once)];
     let it = with_keyless_messages(&mail, &["a1"]).await;
     let options = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(20));
     let store = SqliteInbox::with_options(it.store.pool().clone(), options);
@@ -51,7 +51,7 @@ async fn handler_that_begins_a_second_transaction_spends_its_attempts() {
             Ok(Handled::Applied)
         })
     });
-    let consumer = Consumer::new(it.store.clone(), begins);
+    let consumer = Consumer::new(it.store.clone(), begins).without_circuit_breaker();
     let running = consumer.start_all(Arc::new(it.broker.connect()), mail).await.unwrap();
     it.wait_for_rows(STORED, &["mail a1 dead"]).await;
     running.until(async {}).await.unwrap();

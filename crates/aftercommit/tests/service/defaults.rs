@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_hours(24);
 async fn only_an_ordered_consumer_keeps_a_key_behind_its_dead_letter() {
     let it = Fixture::new().await;
     let service =
-        it.service().consumer(orders("mail"), handler()).consumer(orders("stock").ordered(), handler());
+        it.service().consumer(orders("mail").unordered(), handler()).consumer(orders("stock"), handler());
     while_running(service.relay(), async {
         it.append("a-poison").await;
         it.wait_for_rows(STORED, &["mail a-poison dead", "stock a-poison dead"]).await;

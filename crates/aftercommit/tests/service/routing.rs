@@ -180,7 +180,7 @@ async fn events_without_keys_are_warned_of_once_by_their_producer_and_an_ordered
     let service = it
         .service()
         .consumer(orders("keyless-ordered").ordered(), Router::new().event(ship))
-        .consumer(orders("keyless-unordered"), Router::new().event(ship))
+        .consumer(orders("keyless-default"), Router::new().event(ship))
         .consumer_with(orders("keyless-intended").ordered(), |store| {
             Consumer::new(store, Router::new().event(ship)).ordered_keyless()
         });
@@ -193,7 +193,7 @@ async fn events_without_keys_are_warned_of_once_by_their_producer_and_an_ordered
     })
     .await;
     let warnings = |consumer| logs::count(&["WARN", consumer, "a message without a key"]);
-    assert_eq!(["keyless-ordered", "keyless-unordered", "keyless-intended"].map(warnings), [1, 0, 0]);
+    assert_eq!(["keyless-ordered", "keyless-default", "keyless-intended"].map(warnings), [1, 0, 0]);
     assert_eq!(logs::count(&["WARN", "an event was appended without a key"]), 1);
 }
 

@@ -84,7 +84,9 @@ pub(crate) async fn start(driver: Arc<Driver>, plan: Plan) -> Box<dyn Soak> {
         Product::PgQueue => &[],
     };
     let subscriptions = Vec::from_iter(
-        sources.iter().map(|&source| Subscription::new(CONSUMER, source).expect("valid names")),
+        sources
+            .iter()
+            .map(|&source| Subscription::new(CONSUMER, source).expect("valid names").failures_at_broker()),
     );
     let servers = Servers::start(plan.product, subscriptions).await;
     let profile = match plan.product {

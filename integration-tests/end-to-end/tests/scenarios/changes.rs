@@ -55,7 +55,7 @@ impl Shop {
     }
 
     fn in_mode(&self, subscription: Subscription) -> Subscription {
-        if self.is_ordered { subscription.ordered() } else { subscription.failures_in_database() }
+        if self.is_ordered { subscription.ordered() } else { subscription.unordered() }
     }
 
     fn service(&self) -> Service<PgInbox> {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::products;
@@ -62,8 +63,10 @@ async fn rabbitmq_fails_over_to_the_next_host() {
     let hosts = cluster.nodes().each_ref().map(address);
     let broker = products::connect(&cluster.url().replace(&hosts[0], &hosts.join(","))).await.unwrap();
     let database = Database::create(&test_servers::services::postgres::url().unwrap(), "failover").await;
-    let subscription =
-        Subscription::new("billing", SOURCE).unwrap().with_retry(RetryPolicy::new([RETRY_DELAY; 3]).unwrap());
+    let subscription = Subscription::new("billing", SOURCE)
+        .unwrap()
+        .failures_at_broker()
+        .with_retry(RetryPolicy::new([RETRY_DELAY; 3]).unwrap());
     broker.declare(&subscription).await.unwrap();
     let replicated =
         || until("three replicas", TIMEOUT, || async { block_in_place(|| cluster.is_replicated()) });
@@ -92,7 +95,7 @@ async fn rabbitmq_fails_over_to_the_next_host() {
 async fn loses_nothing(cluster: &impl Cluster) {
     let database = Database::create(&test_servers::services::postgres::url().unwrap(), "cluster").await;
     let retry = RetryPolicy::new([RETRY_DELAY; 3]).unwrap();
-    let subscription = Subscription::new("billing", SOURCE).unwrap().with_retry(retry);
+    let subscription = Subscription::new("billing", SOURCE).unwrap().failures_at_broker().with_retry(retry);
     block_in_place(|| cluster.create_source());
     let broker = products::connect(&cluster.url()).await.unwrap();
     broker.declare(&subscription).await.unwrap();
@@ -103,7 +106,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     let failed = Arc::new(Mutex::new(BTreeSet::new()));
     let (progress, is_fixed) = (Arc::new(Progress::default()), Arc::new(AtomicBool::new(false)));
     let handler = handler(Arc::clone(&failed), Arc::clone(&progress), Arc::clone(&is_fixed));
-    let consumer = Consumer::new(database.inbox(), handler);
+    let consumer = bare(Consumer::new(database.inbox(), handler));
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
     let health = running.health();
     let watching = tokio::spawn({

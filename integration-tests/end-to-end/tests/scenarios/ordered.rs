@@ -29,7 +29,7 @@ fn subscriptions(url: &str, topic: &str) -> [Subscription; 2] {
             Subscription::new(consumer, topic).unwrap()
         }
     });
-    [ordered.ordered(), unordered.failures_in_database()]
+    [ordered.ordered(), unordered.unordered()]
 }
 
 /// Takes a service's startup steps, retrying without its backoff. Panics where a service would exit.

@@ -8,6 +8,7 @@ mod warehouse;
 
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::foreign::Script;
 use aftercommit_end_to_end::metrics::Metrics;
@@ -32,7 +33,7 @@ async fn ten_thousand_orders_are_applied_once_across_two_broker_restarts() {
     let queue = Queue::on(&url, CONSUMER, ORDERS).await;
     let db = Database::create(&node::shared_postgres().await.url(), "foreign").await;
     warehouse::open(&db).await;
-    let consumer = Consumer::new(db.inbox(), warehouse::handler()).accept_mixed_types();
+    let consumer = bare(Consumer::new(db.inbox(), warehouse::handler())).accept_mixed_types();
     let running = consumer.start(queue.broker.clone(), queue.subscription.clone()).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();

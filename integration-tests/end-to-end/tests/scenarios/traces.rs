@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Destination, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::products::connect_with_defaults;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
@@ -40,7 +41,8 @@ impl Fixture {
         store.migrate().await.unwrap();
         let through_a_tier =
             RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_max_local_delay(Duration::ZERO);
-        let orders = Subscription::new("billing", "traced").unwrap().with_retry(through_a_tier);
+        let orders =
+            Subscription::new("billing", "traced").unwrap().failures_at_broker().with_retry(through_a_tier);
         broker.declare(&orders).await.unwrap();
         Self { store, broker, orders, _folder: folder }
     }
@@ -91,12 +93,12 @@ async fn one_trace_reaches_the_retried_handler(broker: Arc<dyn Broker>, is_lease
     let (system, store) = (fixture.broker.product(), fixture.store.clone());
     fixture.checkout(if system == "memory" { LOG_INJECTION } else { "order-1" }).await;
     let consumer = if is_leased {
-        Consumer::leased(store, on_lease(move |_| std::future::ready(work())))
+        bare(Consumer::leased(store, on_lease(move |_| std::future::ready(work()))))
     } else {
-        Consumer::new(
+        bare(Consumer::new(
             store,
             handler_fn(move |_: &mut SqliteConnection, _| Box::pin(std::future::ready(work()))),
-        )
+        ))
     };
     fixture.run(consumer, 1).await;
 
@@ -155,7 +157,9 @@ async fn batch_span_links_to_each_message() {
     });
     fixture
         .run(
-            Consumer::batch(fixture.store.clone(), handler).max_batch(2).max_wait(Duration::from_secs(60)),
+            bare(Consumer::batch(fixture.store.clone(), handler))
+                .max_batch(2)
+                .max_wait(Duration::from_secs(60)),
             2,
         )
         .await;

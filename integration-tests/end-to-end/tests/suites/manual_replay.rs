@@ -39,7 +39,8 @@ async fn manual_replay(product: Product) -> Result<(), BoxError> {
     let broker = products::connect(&product.url(&name))
         .await
         .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
-    let mut subscription = Subscription::new(&operator.consumer, &name)?.with_retry(policy()?);
+    let mut subscription =
+        Subscription::new(&operator.consumer, &name)?.failures_at_broker().with_retry(policy()?);
     if product == Product::RabbitMq {
         subscription = subscription.with_binding(format!("{name}.events"), "order.*");
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{Fault, FaultyHandler, Script, Seam, Side};
 use aftercommit_conformance::driver::inbox::{Effect, InboxFixture as _, InboxSandbox};
 use aftercommit_conformance::trial::Trial;
@@ -78,7 +79,7 @@ impl Orders {
 
 fn subscription() -> Result<Subscription, BoxError> {
     let retry = RetryPolicy::new([Duration::from_millis(200); 2])?.blocking_keys();
-    Ok(Subscription::new("billing", "orders")?.failures_in_database().with_retry(retry))
+    Ok(Subscription::new("billing", "orders")?.unordered().with_retry(retry))
 }
 
 async fn publish(broker: &dyn Broker, to: &Destination, ids: &[&'static str]) -> Result<(), BoxError> {
@@ -109,13 +110,17 @@ async fn kafka() -> Result<(), BoxError> {
     let owner = connect(&format!("kafka://{}", node.bootstrap())).await?;
     owner.declare(&subscription).await?;
     publish(&*owner, &to, &["flaky", "broken", "healthy"]).await?;
-    let reader = connect(&format!("kafka://reader:reader@{}?security.protocol=sasl_plaintext", node.secured(Security::Sasl).unwrap())).await?;
-    let denied = reader.declare(&Subscription::new("billing", "orders")?).await;
+    let reader = connect(&format!(
+        "kafka://reader:reader@{}?security.protocol=sasl_plaintext",
+        node.secured(Security::Sasl).unwrap()
+    ))
+    .await?;
+    let denied = reader.declare(&Subscription::new("billing", "orders")?.failures_at_broker()).await;
     assert!(matches!(denied, Err(BrokerError::Denied { .. })), "{denied:?}");
 
     reader.declare(&subscription).await?;
     assert_eq!(reader.lag(&subscription).await?, Some(3));
-    let consumer = Consumer::new(orders.database.store().await?, orders.clone()).max_batch(1);
+    let consumer = bare(Consumer::new(orders.database.store().await?, orders.clone())).max_batch(1);
     let running = consumer.start(Arc::clone(&reader), subscription.clone()).await?;
     orders.until_applied(&["flaky", "healthy"]).await;
     assert_eq!(orders.database.dead_letters().await?.len(), 1);
@@ -161,8 +166,10 @@ async fn rabbitmq() -> Result<(), BoxError> {
         }
         let (orders, script) =
             (Orders::new().await?, Script::record().at(Seam::Handle, Side::Before, 0, Fault::Delay));
-        let consumer =
-            Consumer::new(orders.database.store().await?, FaultyHandler::new(orders.clone(), script.clone()));
+        let consumer = bare(Consumer::new(
+            orders.database.store().await?,
+            FaultyHandler::new(orders.clone(), script.clone()),
+        ));
         let running = consumer.start(Arc::clone(&reader), subscription.clone()).await?;
         node.wait_until_empty("orders").await;
         assert_eq!(orders.database.waiting().await?, 3);

@@ -40,7 +40,8 @@ fn on<F: Future<Output = TestResult> + Send + 'static>(
     run: fn(Setup) -> F,
 ) -> Trial {
     let body = move || async move {
-        let subscription = |name: &str| Subscription::new(name, name).expect("valid names");
+        let subscription =
+            |name: &str| Subscription::new(name, name).expect("valid names").failures_at_broker();
         let setup = Setup::new(product, "relay-crash", subscription).await?;
         run(setup).await
     };

@@ -59,7 +59,7 @@ impl Setup {
     async fn new(retry: RetryPolicy) -> Result<Self, BoxError> {
         let url = Product::RocketMq.url("");
         let name = format!("renewal-{}", unique_suffix());
-        let subscription = Subscription::new(&name, &name)?.with_retry(retry);
+        let subscription = Subscription::new(&name, &name)?.failures_at_broker().with_retry(retry);
         let broker = products::connect(&url).await?;
         broker.declare(&subscription).await?;
         products::publish(

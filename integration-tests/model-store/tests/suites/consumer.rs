@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Destination, Failure, Message, MessageId, Outgoing, Subscription};
 use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::driver::{LeaseStore as _, Session as _};
@@ -24,7 +25,7 @@ trials!(
 const MINUTE: Duration = Duration::from_mins(1);
 
 fn orders() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
+    Subscription::new("billing", "orders").unwrap().failures_at_broker()
 }
 
 async fn publish(broker: &Arc<dyn Broker>, id: usize) {
@@ -70,7 +71,7 @@ async fn leased_redeliveries_that_outnumber_the_connections_resume_after_an_outa
             Ok(Handled::Applied)
         }
     });
-    let consumer = Consumer::leased(AnyStore::full(store.clone()), handler);
+    let consumer = bare(Consumer::leased(AnyStore::full(store.clone()), handler));
     let running = consumer.start(broker_with_redeliveries(16).await, orders()).await.unwrap();
     sleep(MINUTE * 2).await;
     assert_eq!(running.counts().get(Outcome::Applied), 16);
@@ -81,7 +82,7 @@ async fn unanswered_start_counts_are_not_crashes(database: &Database, store: &Mo
     store.open().await.unwrap().record_start(&orders().consumer, &id).await.unwrap();
     let remaining = lose(database, "counting a start", Loss::Response, 5);
     let handler = handler_fn(|_: &mut AnySession, _| Box::pin(async { Ok(Handled::Applied) }));
-    let consumer = Consumer::new(AnyStore::full(store.clone()), handler);
+    let consumer = bare(Consumer::new(AnyStore::full(store.clone()), handler));
     let running = consumer.start(broker_with_redeliveries(1).await, orders()).await.unwrap();
     sleep(MINUTE).await;
     assert_eq!(
@@ -96,7 +97,7 @@ async fn former_holder_lets_its_successor_renew_after_an_outage(database: &Datab
         sleep(Duration::from_secs(50)).await;
         Ok(Handled::Applied)
     });
-    let consumer = Consumer::leased(AnyStore::full(database.connect(10)), handler);
+    let consumer = bare(Consumer::leased(AnyStore::full(database.connect(10)), handler));
     let _running = consumer.start(broker_with_redeliveries(1).await, orders()).await.unwrap();
     let outage = async || {
         database.set_available(false);
@@ -122,7 +123,7 @@ async fn completion_that_breaks_its_connection_delays_no_other_message(
         commits_to_lose.store((message.id.as_deref() == Some(b"0")).into(), Ordering::Relaxed);
     });
     let (broker, consumer) =
-        (broker_with_redeliveries(0).await, Consumer::leased(AnyStore::full(store.clone()), handler));
+        (broker_with_redeliveries(0).await, bare(Consumer::leased(AnyStore::full(store.clone()), handler)));
     let running = consumer.start(Arc::clone(&broker), orders()).await.unwrap();
     for id in 0..5 {
         publish(&broker, id).await;
@@ -138,7 +139,7 @@ async fn database_is_reported_as_available_during_the_handlers_outage(
     let remaining = lose(database, "claim", Loss::Request, 1);
     let handler =
         handler_fn(|_: &mut AnySession, _| Box::pin(async { Err(Failure::infrastructure("unavailable")) }));
-    let consumer = Consumer::new(AnyStore::full(store.clone()), handler);
+    let consumer = bare(Consumer::new(AnyStore::full(store.clone()), handler));
     let running = consumer.start(broker_with_redeliveries(1).await, orders()).await.unwrap();
     sleep(MINUTE).await;
     assert_eq!(remaining.load(Ordering::Relaxed), 0);

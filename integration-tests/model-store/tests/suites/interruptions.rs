@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::envelope::header;
 use aftercommit_core::{
     Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, RetryPolicy,
@@ -36,7 +37,7 @@ trials!(
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn subscription() -> Subscription {
-    Subscription::new("billing", "orders").unwrap()
+    Subscription::new("billing", "orders").unwrap().unordered().failures_at_broker()
 }
 
 pub(crate) fn id_of(message: &Message) -> String {
@@ -74,9 +75,10 @@ async fn dead_letter_is_not_reported_if_its_row_is_gone(database: &Database, sto
     });
     let reported = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&reported);
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).on_dead_letter(move |_| {
-        counter.fetch_add(1, Ordering::Relaxed);
-    });
+    let consumer =
+        bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).on_dead_letter(move |_| {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
     let running = consumer.start(broker, subscription).await.unwrap();
     sleep(SECOND * 45).await;
     let retries = Query::default().state(State::Retrying);
@@ -112,7 +114,8 @@ async fn slow_message_has_its_last_start_alone(database: &Database, store: &Mode
             Ok(Handled::Applied)
         })
     });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).deadline(Some(SECOND * 200));
+    let consumer =
+        bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).deadline(Some(SECOND * 200));
     let _running = consumer.start(broker, subscription()).await.unwrap();
     sleep(SECOND * 101).await;
     assert_eq!(calls.lock().unwrap()[..2], ["slow began", "slow ended"]);
@@ -129,7 +132,7 @@ async fn reported_outage_outlasts_another_success_of_its_batch(database: &Databa
             Err(Failure::infrastructure("the dependency is unavailable"))
         })
     });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).max_batch(10);
+    let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).lanes(1).max_batch(10);
     let running = consumer.start(broker, subscription()).await.unwrap();
     sleep(SECOND * 9).await;
     for second in 9..90 {
@@ -150,7 +153,7 @@ async fn resumed_instance_does_not_take_over_its_own_lease(database: &Database, 
             Ok(Handled::Applied)
         }
     });
-    let running = Consumer::leased(AnyStore::full(database.connect(4)), handler)
+    let running = bare(Consumer::leased(AnyStore::full(database.connect(4)), handler))
         .start(broker, subscription())
         .await
         .unwrap();
@@ -168,7 +171,7 @@ async fn resumed_instance_does_not_take_over_its_own_lease(database: &Database, 
 async fn idle_consumer_reports_a_database_outage(database: &Database, _: &ModelStore) {
     for subscription in [subscription(), subscription().failures_in_database()] {
         let handler = handler_fn(|_: &mut AnySession, _| Box::pin(async { Ok(Handled::Applied) }));
-        let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler);
+        let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), handler));
         let running = consumer.start(broker_with(&subscription, &[]).await, subscription).await.unwrap();
         for is_available in [false, true] {
             database.set_available(is_available);
@@ -189,7 +192,7 @@ async fn named_delay_outlasts_a_deployment_that_turns_on_blocking(database: &Dat
             let failure = Failure::transient("429").retry_after(SECOND * 350);
             Box::pin(async move { if is_first { Err(failure) } else { Ok(Handled::Applied) } })
         });
-        Consumer::new(AnyStore::full(database.connect(4)), handler).key_from(|_| Some("key"))
+        bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).key_from(|_| Some("key"))
     };
     let old = consumer().start(Arc::clone(&broker), subscription()).await.unwrap();
     sleep(SECOND * 10).await;
@@ -214,7 +217,7 @@ async fn last_failing_message_ends_although_others_have_opened_the_breaker(
         let is_good = id_of(message).starts_with("good");
         Box::pin(async move { if is_good { Ok(Handled::Applied) } else { Err(Failure::transient("503")) } })
     });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).circuit_breaker();
+    let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).circuit_breaker();
     let running = consumer.start(Arc::clone(&broker), subscription).await.unwrap();
     // It spends its first attempt, and a success confirms the next one in advance.
     for ids in [&["good-1"][..], &["good-2"], &OTHERS] {
@@ -249,7 +252,7 @@ async fn claim_that_was_sent_ahead_ends_when_its_message_is_stored(database: &Da
             })
         }
     });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler)
+    let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), handler))
         .key_from(|message| Some(id_of(message)[..1].to_owned()))
         .circuit_breaker()
         .lanes(1);
@@ -296,9 +299,10 @@ async fn attempt_is_stored_although_another_lane_has_blocked_its_stored_key(
     let attempts = Arc::new(Mutex::new(Vec::new()));
     let reported = Arc::clone(&attempts);
     let handler = handler_fn(|_: &mut Connection, _| Box::pin(async { Ok(Handled::Applied) }));
-    let consumer = Consumer::new(store.clone(), sequenced(store.clone(), &subscription.consumer, handler))
-        .lanes(2)
-        .on_dead_letter(move |dead| reported.lock().unwrap().push(dead.attempts));
+    let consumer =
+        bare(Consumer::new(store.clone(), sequenced(store.clone(), &subscription.consumer, handler)))
+            .lanes(2)
+            .on_dead_letter(move |dead| reported.lock().unwrap().push(dead.attempts));
     let _running = consumer.start(broker, subscription).await.unwrap();
     sleep(SECOND * 600).await;
     assert_eq!(*attempts.lock().unwrap(), [2; 20]);
@@ -329,7 +333,7 @@ async fn crashed_message_does_not_run_again_if_its_acknowledgement_is_lost(
             Box::pin(async { Err(Failure::transient("503").retry_after(SECOND * 300)) })
         });
         let consumer =
-            Consumer::new(AnyStore::full(database.connect(4)), handler).key_from(|it| Some(id_of(it)));
+            bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).key_from(|it| Some(id_of(it)));
         let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
         sleep(SECOND * 10).await;
         running.until(async {}).await.unwrap();
@@ -366,7 +370,7 @@ async fn key_keeps_its_order_while_another_instance_handles_its_rows(database: &
             }
             Box::pin(async move { if fails { Err(Failure::transient("503")) } else { Ok(Handled::Applied) } })
         });
-        let consumer = Consumer::new(AnyStore::full(database.connect(8)), handler).lanes(4);
+        let consumer = bare(Consumer::new(AnyStore::full(database.connect(8)), handler)).lanes(4);
         instances.push(consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap());
     }
     let publisher = broker.publisher().await.unwrap();

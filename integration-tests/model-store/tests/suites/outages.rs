@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, RetryPolicy};
 use aftercommit_inbox::dead_letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::driver::failures::{LeaseRequest, Scope};
@@ -30,7 +31,8 @@ async fn open_breaker_is_reported_while_another_instance_has_the_failing_message
     let scope = Scope::of(&subscription);
     let broker = broker_with(&subscription, &["first", "behind"]).await;
     let handler = handler_fn(|_: &mut AnySession, _| Box::pin(async { Err(Failure::transient("503")) }));
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).key_from(|_| Some("key"));
+    let consumer =
+        bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).key_from(|_| Some("key"));
     let running = consumer.circuit_breaker().start(broker, subscription).await.unwrap();
     sleep(SECOND * 31).await;
 
@@ -74,7 +76,7 @@ async fn success_is_shared_with_the_time_of_its_own_transaction(database: &Datab
             Ok(Handled::Applied)
         })
     });
-    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).max_batch(10);
+    let consumer = bare(Consumer::new(AnyStore::full(database.connect(4)), handler)).lanes(1).max_batch(10);
     let _running = consumer.circuit_breaker().start(broker, subscription.clone()).await.unwrap();
     sleep(SECOND * 55).await;
     let control = store.consumer_control();
@@ -94,7 +96,7 @@ async fn reported_outage_lasts_while_two_copies_take_turns_with_their_lease(
             sleep(SECOND).await;
             Err(Failure::infrastructure("the dependency is unavailable"))
         });
-        let consumer = Consumer::leased(AnyStore::full(database.connect(4)), handler).lanes(1);
+        let consumer = bare(Consumer::leased(AnyStore::full(database.connect(4)), handler)).lanes(1);
         instances.push(
             consumer.start(Arc::clone(&broker), subscription().with_prefetch(1).unwrap()).await.unwrap(),
         );
@@ -113,7 +115,7 @@ async fn outage_is_reported_before_its_lease_is_released(database: &Database, _:
         sleep(SECOND * 2).await;
         Err(Failure::infrastructure("the dependency is unavailable"))
     });
-    let running = Consumer::leased(AnyStore::full(database.connect(4)), handler)
+    let running = bare(Consumer::leased(AnyStore::full(database.connect(4)), handler))
         .start(broker, subscription())
         .await
         .unwrap();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{
     Broker, Destination, Failure, Message, MessageId, Outgoing, RetryPolicy, Subscription,
 };
@@ -65,7 +66,8 @@ impl Service {
         let name = format!("c-{}-{}-{}", setup.is_stored, setup.blocks_keys, outage.as_secs());
         let retry =
             if setup.blocks_keys { RetryPolicy::default().blocking_keys() } else { RetryPolicy::default() };
-        let subscription = Subscription::new(name, "orders").unwrap().with_retry(retry);
+        let subscription =
+            Subscription::new(name, "orders").unwrap().unordered().failures_at_broker().with_retry(retry);
         let subscription = if setup.is_stored { subscription.failures_in_database() } else { subscription };
         let (broker, calls, outage_ends) =
             (crate::new_broker(), Arc::new(AtomicU32::new(0)), Instant::now() + outage);
@@ -85,7 +87,7 @@ impl Service {
             })
         });
         let router = Router::new().on_type("order", handler).ignore_others();
-        let consumer = Consumer::new(AnyStore::full(database.connect(10)), router)
+        let consumer = bare(Consumer::new(AnyStore::full(database.connect(10)), router))
             .shutdown_timeout(SHUTDOWN_TIMEOUT)
             .circuit_breaker()
             .circuit_breaker_ignores(|message| is(message, "ignored"));

@@ -42,7 +42,7 @@ fn id(text: &str) -> MessageId {
 }
 
 fn stored_message() -> (Scope, Record) {
-    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+    let scope = Scope::of(&Subscription::new("billing", "orders").unwrap().unordered());
     let record = Record::new(&scope, Arc::new(Message::new("")), Some(id("1")));
     (scope, record)
 }

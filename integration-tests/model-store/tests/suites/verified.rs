@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Failure, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::dead_letters::{Query, State, StoredFailures};
 use aftercommit_inbox::driver::lease::NoResponse;
@@ -87,7 +88,7 @@ impl Application {
             let response = respond(application.clone(), id);
             async move { response.await.map(|()| Handled::Applied) }
         });
-        Consumer::verified(store, handler).circuit_breaker()
+        bare(Consumer::verified(store, handler)).circuit_breaker()
     }
 }
 
@@ -340,7 +341,8 @@ async fn unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed(
             Ok(Handled::Applied)
         }
     });
-    let _running = start(Consumer::leased(database.connect(4), handler).circuit_breaker(), &broker).await;
+    let _running =
+        start(bare(Consumer::leased(database.connect(4), handler)).circuit_breaker(), &broker).await;
     for id in ["1", "2", "3"] {
         sleep(SECOND * 2).await;
         publish(&*broker, &[id]).await;
@@ -353,7 +355,7 @@ async fn consumer_that_could_not_keep_the_rule_is_refused(database: &Database, _
     let broker = broker_with(&subscription(), &[]).await;
     let consumer = Application::new(database).consumer(database.connect(4), correct);
     let at_broker = consumer.clone().start(Arc::clone(&broker), crate::interruptions::subscription()).await;
-    assert!(at_broker.unwrap_err().to_string().contains("failures_in_database"));
+    assert!(at_broker.unwrap_err().to_string().contains("failures_at_broker"));
     let uncontrolled = consumer.operator_control(false).start(broker, subscription()).await;
     assert!(uncontrolled.unwrap_err().to_string().contains("operator_control"));
 }

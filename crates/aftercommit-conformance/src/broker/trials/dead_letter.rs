@@ -104,7 +104,7 @@ async fn backlog_is_drained_only_after_the_last_dead_letter(ctx: TestContext) ->
 }
 
 async fn consumers_have_separate_dead_letters(ctx: TestContext) -> TestResult {
-    let other = ctx.sandbox.subscription("second", "topic")?.with_prefetch(20)?;
+    let other = ctx.sandbox.at_broker("second", "topic")?.with_prefetch(20)?;
     ctx.broker.declare(&other).await?;
     publish_dead_letter(&ctx, &Message::new("of the first")).await?;
     let mut other_source = ctx.broker.dead_letters(&other).await?;

@@ -180,7 +180,7 @@ async fn two_processes_share_a_source(sandbox: Arc<dyn BrokerSandbox>) -> TestRe
 
 async fn two_consumers_each_get_a_copy(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
-    let other = ctx.sandbox.subscription("second", "topic")?.with_prefetch(20)?;
+    let other = ctx.sandbox.at_broker("second", "topic")?.with_prefetch(20)?;
     ctx.broker.declare(&other).await?;
     ctx.send_numbers(0..3).await?;
     for subscription in [&ctx.subscription, &other] {

@@ -25,7 +25,7 @@ async fn only_the_source_is_created_and_required(sandbox: Arc<dyn BrokerSandbox>
     let policy = |delays: &[Duration]| {
         RetryPolicy::new(delays).map(|policy| policy.with_max_local_delay(Duration::ZERO))
     };
-    let at_broker = sandbox.subscription("first", "topic")?.with_prefetch(20)?.with_retry(policy(&[delay])?);
+    let at_broker = sandbox.at_broker("first", "topic")?.with_prefetch(20)?.with_retry(policy(&[delay])?);
     let subscription = at_broker.clone().with_retry(policy(&[delay, LONG_DELAY])?).failures_in_database();
     broker.declare(&subscription).await?;
     let publisher = Arc::from(broker.publisher().await?);

@@ -60,7 +60,7 @@ async fn open(
     consumer: &str,
     policy: &RetryPolicy,
 ) -> Result<(Subscription, Box<dyn Source>), BoxError> {
-    let subscription = ctx.sandbox.subscription(consumer, "topic")?.with_prefetch(20)?;
+    let subscription = ctx.sandbox.at_broker(consumer, "topic")?.with_prefetch(20)?;
     let subscription = subscription.with_retry(policy.clone());
     ctx.broker.declare(&subscription).await?;
     let source = ctx.broker.source(&subscription).await?;

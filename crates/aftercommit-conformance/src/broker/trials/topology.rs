@@ -88,7 +88,7 @@ async fn progress_reaches_the_end_only_after_consumption(ctx: TestContext) -> Te
 }
 
 async fn declaring_over_conflicting_settings_fails(ctx: TestContext) -> TestResult {
-    let other = ctx.sandbox.subscription("other", "occupied")?;
+    let other = ctx.sandbox.at_broker("other", "occupied")?;
     ctx.sandbox.occupy(&other).await?;
     let result = ctx.broker.declare(&other).await;
     ensure!(
@@ -162,7 +162,7 @@ async fn check_finds_a_limit_that_drops_messages(ctx: TestContext) -> TestResult
 async fn retries_and_dead_letters_accept_what_the_source_accepts(ctx: TestContext) -> TestResult {
     let delay = ctx.sandbox.delay();
     let policy = RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO);
-    let subscription = ctx.sandbox.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
+    let subscription = ctx.sandbox.at_broker("large", "large")?.with_prefetch(20)?.with_retry(policy);
     let size = ctx.sandbox.allow_large_messages(&subscription).await?;
     ctx.broker.declare(&subscription).await?;
     // Pseudo-random bytes, so that the client cannot compress them.

@@ -44,7 +44,7 @@ async fn broker_outage_spends_no_attempt<S: OutboxStore>(ctx: TestContext<S>) ->
 
 /// Models a queue without a majority of its replicas: every publish to it times out.
 async fn stalled_destination_blocks_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.broker.declare(&ctx.sandbox.subscription("billing", "stalled")?).await?;
+    ctx.broker.declare(&ctx.sandbox.at_broker("billing", "stalled")?).await?;
     let stalled: Vec<_> = (0..30).map(|number| format!("stalled-{number}")).collect();
     let to = ctx.sandbox.destination("stalled");
     let events: Result<Vec<_>, _> = stalled.iter().map(|id| event(&to, id)).collect();

@@ -34,7 +34,7 @@ async fn unroutable_events_are_published_once_the_route_is_restored<S: OutboxSto
 
 /// A second consumer is bound too, so the broker would confirm the publishes.
 async fn missing_required_route_stops_publishing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let other = ctx.sandbox.subscription("billing", "orders-too")?;
+    let other = ctx.sandbox.at_broker("billing", "orders-too")?;
     let other = ctx
         .subscription
         .bindings

@@ -6,7 +6,7 @@ fn identity(kind: &str, name: &str) -> BrokerIdentity {
 }
 
 fn source(name: &str, topics: &[&str]) -> Subscription {
-    let subscription = Subscription::new("shipping", name).unwrap().failures_in_database();
+    let subscription = Subscription::new("shipping", name).unwrap().unordered();
     topics.iter().fold(subscription, |subscription, topic| subscription.with_binding(*topic, "#"))
 }
 
@@ -50,10 +50,10 @@ fn queue_is_neither_divided_nor_merged() {
 #[test]
 fn move_needs_the_previous_broker_and_failures_in_the_database() {
     let records = [queue("a", &["orders"])];
-    let at_broker = [Subscription::new("shipping", "orders").unwrap()];
+    let at_broker = [Subscription::new("shipping", "orders").unwrap().failures_at_broker()];
     assert!(pairs(&records, &at_broker, None).contains("set previous_broker"));
     assert!(pairs(&records, &at_broker, Some("other")).contains("correct its URL"));
-    assert!(pairs(&records, &at_broker, Some("old")).contains("failures_in_database"));
+    assert!(pairs(&records, &at_broker, Some("old")).contains("failures_at_broker"));
 }
 
 #[test]

@@ -10,7 +10,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(retry: RetryPolicy) -> Self {
-        let subscription = Subscription::new("billing", "orders").unwrap().with_retry(retry);
+        let subscription = Subscription::new("billing", "orders").unwrap().unordered().with_retry(retry);
         let settings = Settings { selection: Selection::All, ..Settings::default() };
         let now = Instant::now();
         Self { breaker: Breaker::new(settings, &subscription, "any", now), now }

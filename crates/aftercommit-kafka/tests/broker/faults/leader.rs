@@ -18,7 +18,8 @@ const TOPIC: &str = "orders";
 
 /// Broker 2 leads partition 1 of the topic; broker 1 has everything else.
 async fn cluster(start: Start) -> (Cluster, Arc<dyn Broker>, Subscription) {
-    let (cluster, subscription) = (MockCluster::new(2).unwrap(), Subscription::new("tester", TOPIC).unwrap());
+    let (cluster, subscription) =
+        (MockCluster::new(2).unwrap(), Subscription::new("tester", TOPIC).unwrap().failures_at_broker());
     for topic in retries(&subscription).into_iter().chain([dead(&subscription)]) {
         cluster.create_topic(&topic, 2, 2).unwrap();
         cluster.partition_leader(&topic, 1, Some(1)).unwrap();

@@ -154,7 +154,7 @@ async fn topics_are_never_auto_created() {
     let private = PrivateBroker::new("allowAutoTopicCreation=true\n").await;
     let broker = connect(with_long_timeouts(Config::new(&private.node.url()).unwrap())).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let subscription = Subscription::new("tester", unique("auto")).unwrap();
+    let subscription = Subscription::new("tester", unique("auto")).unwrap().failures_at_broker();
     for _ in 0..2 {
         let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
         assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{result:?}");

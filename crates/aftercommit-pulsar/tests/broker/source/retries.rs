@@ -30,7 +30,7 @@ struct Consumer {
 impl Consumer {
     async fn new(topic: &Topic, name: &str, config: Config) -> Self {
         let broker = Pulsar::connect(config).await.unwrap();
-        let subscription = Subscription::new(name, &topic.name).unwrap();
+        let subscription = Subscription::new(name, &topic.name).unwrap().unordered().failures_at_broker();
         broker.declare(&subscription).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
         Self { broker, subscription, publisher }

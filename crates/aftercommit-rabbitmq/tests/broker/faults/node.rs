@@ -34,7 +34,7 @@ struct Fixture {
 impl Fixture {
     async fn new(config: Config, source: &str) -> Self {
         let broker = aftercommit_rabbitmq::connect(long_timeouts(config)).await.unwrap();
-        let subscription = Subscription::new("tester", source).unwrap();
+        let subscription = Subscription::new("tester", source).unwrap().failures_at_broker();
         broker.declare(&subscription).await.unwrap();
         Self { broker, subscription }
     }

@@ -107,7 +107,7 @@ async fn server_and_client_certificates_are_verified() {
     let managed = trusting().with_management(&format!("https://localhost:{}", management.get())).unwrap();
     let with_key = |key| managed.clone().with_client_certificate(file("client.pem"), file(key));
     for (config, is_refused) in [(with_key("client.key"), false), (managed.clone(), true)] {
-        let subscription = Subscription::new("tester", "missing").unwrap();
+        let subscription = Subscription::new("tester", "missing").unwrap().failures_at_broker();
         let findings = connect(config).await.unwrap().check(&subscription).await.unwrap();
         assert_eq!(
             findings.iter().any(|found| found.what.contains("failed to fetch")),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::driver::chain;
 use aftercommit_core::{Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy};
@@ -170,7 +171,7 @@ async fn handler_that_commits_is_dead_lettered_alone_and_runs_once(sandbox: &San
             .execute("TRUNCATE {s}.effects; DELETE FROM {s}.inbox_messages; DELETE FROM {s}.inbox_failures")
             .await
             .unwrap();
-        let consumer = Consumer::new(store_of(sandbox, true), RunsBody).max_batch(max_batch);
+        let consumer = bare(Consumer::new(store_of(sandbox, true), RunsBody)).max_batch(max_batch);
         assert_eq!(consume(sandbox, consumer, &statements).await, ["0", "3", "5", "8"], "{max_batch}");
         assert_eq!(sandbox.effects().await.unwrap(), Vec::from_iter((0..9).map(|id| id.to_string())));
     }
@@ -179,7 +180,7 @@ async fn handler_that_commits_is_dead_lettered_alone_and_runs_once(sandbox: &San
 async fn batch_handler_that_commits_runs_for_no_message_again(sandbox: &Sandbox) {
     migrated(sandbox).await;
     let statements = ["DO 0", "DO 0", "DO 0", "DO 0", "TRUNCATE parents", "DO 0"];
-    let dead = consume(sandbox, Consumer::batch(store_of(sandbox, true), RunsBody), &statements).await;
+    let dead = consume(sandbox, bare(Consumer::batch(store_of(sandbox, true), RunsBody)), &statements).await;
     let effects = sandbox.effects().await.unwrap();
     assert!(
         dead.contains(&"4".to_owned()) && effects.windows(2).all(|pair| pair[0] != pair[1]),

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::store::StoreSandbox;
 use aftercommit_core::{Broker, ConsumerName, Message, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::driver::Session as _;
@@ -70,7 +71,7 @@ impl Service {
         let (broker, errors) = (crate::sandbox::broker(), Arc::<Mutex<Vec<_>>>::default());
         broker.declare(&subscription()).await.unwrap();
         let recorded = Arc::clone(&errors);
-        let consumer = Consumer::new(store, handler)
+        let consumer = bare(Consumer::new(store, handler))
             .on_dead_letter(move |it| recorded.lock().unwrap().push(it.error.clone()));
         let running = configure(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
         Self { observer: sandbox.observe().await.unwrap(), sandbox, broker, running, sent: 0, errors }

@@ -57,8 +57,7 @@ async fn statements_per_minute(consumers: usize, sources: usize, has_relay: bool
     store.migrate().await.unwrap();
     for name in (0..consumers).map(|number| format!("consumer-{number}")) {
         let subscribe = |source| Subscription::new(name.as_str(), format!("{name}-{source}")).unwrap();
-        let subscriptions =
-            Vec::from_iter((0..sources).map(|source| subscribe(source).failures_in_database()));
+        let subscriptions = Vec::from_iter((0..sources).map(|source| subscribe(source).unordered()));
         for subscription in &subscriptions {
             broker.declare(subscription).await.unwrap();
         }

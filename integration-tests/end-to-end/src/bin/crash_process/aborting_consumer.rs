@@ -4,6 +4,7 @@
 
 use std::io::Write as _;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, IdPolicy, Message, MissingId};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::{crash_process, products};
@@ -14,7 +15,7 @@ use sqlx::postgres::PgConnection;
 
 pub(crate) async fn run(inbox: PgInbox, url: &str, source: &str) {
     let broker = products::connect(url).await.unwrap();
-    let consumer = Consumer::new(inbox, TestHandler)
+    let consumer = bare(Consumer::new(inbox, TestHandler))
         .ids(IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() })
         .lanes(4)
         .max_batch(5)

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::driver::faults::{
     Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side,
 };
@@ -40,12 +41,12 @@ pub(crate) async fn run(inbox: PgInbox, url: &str, queue: &str, seam: &str) {
         (products::connect_with(url, TIMEOUT).await.unwrap(), IdPolicy::default())
     };
     let store = FaultyStore::new(inbox, script.clone());
-    let running = Consumer::new(store, FaultyHandler::new(TestHandler, script.clone()))
+    let running = bare(Consumer::new(store, FaultyHandler::new(TestHandler, script.clone())))
         .max_batch(2)
         .ids(ids)
         .start(
             Arc::new(FaultyBroker::new(broker, script.clone())),
-            Subscription::new(queue, queue).expect("valid names"),
+            Subscription::new(queue, queue).expect("valid names").failures_at_broker(),
         )
         .await
         .unwrap();

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{ConfigError, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, ConsumerError, Handled, Handler, Running, typed};
 use aftercommit_sql::PgInbox;
@@ -20,7 +21,7 @@ pub(crate) const MODE: &str = "consumer";
 pub(crate) async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, consumer, source] = args else { panic!("expected 5 arguments: {args:?}") };
     let db = Database::existing(database, schema);
-    let subscription = Subscription::new(consumer, source).expect("valid names");
+    let subscription = Subscription::new(consumer, source).expect("valid names").failures_at_broker();
     let start = || start(&db, url, &subscription, handler());
     process::run(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
@@ -36,7 +37,7 @@ pub(crate) async fn start(
     let inbox = inbox(db)?;
     // Many retries, because being frozen in the handler spends an attempt.
     let retry = RetryPolicy::new(vec![Duration::from_millis(200); 50])?.blocking_keys();
-    let consumer = Consumer::new(inbox, handler).accept_mixed_types().lanes(3).max_batch(20);
+    let consumer = bare(Consumer::new(inbox, handler)).accept_mixed_types().lanes(3).max_batch(20);
     consumer.start(broker, subscription.clone().with_retry(retry)).await
 }
 

@@ -46,8 +46,8 @@ impl OrderedBroker {
             node.call(move |node| node.operator().create_queue(&queue, &arguments)).await;
         }
         let broker = connect(&self.direct_url).await.expect("a running broker");
-        let mut subscription = Subscription::new(CONSUMER, source).expect("valid names");
-        subscription.failures = self.failures;
+        let subscription = Subscription::new(CONSUMER, source).expect("valid names");
+        let subscription = subscription.unordered().with_failures(self.failures);
         broker.declare(&subscription).await.expect("a new source");
         broker.publisher().await.expect("a publisher")
     }

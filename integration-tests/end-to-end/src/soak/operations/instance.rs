@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, ConsumerError, Handled, Health, InboxStore, typed};
 use aftercommit_sql::{MySqlInbox, PgInbox};
@@ -107,8 +108,10 @@ async fn consume<S: InboxStore<Connection: Statements>>(
                 Ok(Handled::Applied)
             })
         });
-        let (broker, mut subscription) =
-            (connect_with_defaults(url).await?, Subscription::new(CONSUMER, source)?);
+        let (broker, mut subscription) = (
+            connect_with_defaults(url).await?,
+            Subscription::new(CONSUMER, source)?.unordered().failures_at_broker(),
+        );
         let retry = RetryPolicy::new([Duration::from_secs(1); 25])?;
         subscription = if stores_failures {
             subscription.failures_in_database().with_retry(retry.blocking_keys())
@@ -117,7 +120,7 @@ async fn consume<S: InboxStore<Connection: Statements>>(
         };
         // The other brokers have their ordered mode from the URL or the queue.
         subscription.requires_order = broker.product() == "pgqueue";
-        let running = Consumer::new(store(), handler)
+        let running = bare(Consumer::new(store(), handler))
             .accept_mixed_types()
             .circuit_breaker()
             .retention(RETENTION)

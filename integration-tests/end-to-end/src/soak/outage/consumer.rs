@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, ConsumerError, Handled, Handler, Health, handler_fn, metric};
 use aftercommit_sql::PgInbox;
@@ -24,7 +25,7 @@ pub(super) const PREFETCH: u16 = 100;
 
 /// The subscription to a source, for a consumer of the same name. A single failed attempt dead-letters a message.
 pub(super) fn subscription(name: &str) -> Subscription {
-    let subscription = Subscription::new(name, name).expect("valid names");
+    let subscription = Subscription::new(name, name).expect("valid names").failures_at_broker();
     let retry = RetryPolicy::new([]).expect("a valid policy");
     subscription.with_retry(retry).with_prefetch(PREFETCH).expect("non-zero")
 }
@@ -60,7 +61,8 @@ pub(crate) async fn main(args: &[String]) -> ExitCode {
         let handler_calls = Arc::new(AtomicU64::new(0));
         let lanes = usize::try_from(LANES).expect("a small count");
         let inbox = Database::existing(database, schema).inbox();
-        let consumer = Consumer::new(inbox, handler(Arc::clone(&handler_calls))).lanes(lanes).max_batch(20);
+        let consumer =
+            bare(Consumer::new(inbox, handler(Arc::clone(&handler_calls)))).lanes(lanes).max_batch(20);
         let running = consumer.start(products::connect(url).await?, subscription(name)).await?;
         let (name, health) = (name.clone(), running.health());
         tokio::spawn(async move {

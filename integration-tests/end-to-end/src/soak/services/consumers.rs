@@ -19,8 +19,9 @@ pub(super) const ORDERS: &str = "orders";
 
 /// The subscriptions of the inventory service and of the order service.
 pub(super) fn subscriptions() -> [Subscription; 2] {
-    [(INVENTORY, ORDER_EVENTS), (ORDERS, INVENTORY_EVENTS)]
-        .map(|(consumer, source)| Subscription::new(consumer, source).expect("valid names"))
+    [(INVENTORY, ORDER_EVENTS), (ORDERS, INVENTORY_EVENTS)].map(|(consumer, source)| {
+        Subscription::new(consumer, source).expect("valid names").failures_at_broker()
+    })
 }
 
 pub(super) async fn inventory(db: &Database, url: &str) -> ExitCode {

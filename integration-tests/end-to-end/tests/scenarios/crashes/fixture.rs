@@ -27,8 +27,7 @@ impl Fixture {
     /// A broker with all messages in its queue, and an empty database.
     pub(crate) fn new(failures: FailureStorage) -> Self {
         let server = MemoryBroker::new();
-        let mut subscription = Subscription::new(CONSUMER, QUEUE).unwrap();
-        subscription.failures = failures;
+        let subscription = Subscription::new(CONSUMER, QUEUE).unwrap().unordered().with_failures(failures);
         let database = runtime().block_on(async {
             server.declare(&subscription).await.unwrap();
             let publisher = server.publisher().await.unwrap();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::ServiceError;
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::chain;
 use aftercommit_core::{ConsumerName, Destination, Message, Outgoing, Subscription};
 use aftercommit_end_to_end::products::Product;
@@ -199,7 +200,7 @@ async fn instance_that_reaches_the_old_queue_late_keeps_no_other_from_starting()
     Instance::start(shop.service(&new).await.previous_broker(&old)).await.stop().await;
 
     let queues = Vec::from_iter(late.queues().map(|(_, queue)| queue.clone()));
-    let consumer = super::consumer(shop.store.clone());
+    let consumer = bare(super::consumer(shop.store.clone()));
     let draining = consumer.start_all(previous, queues).await.unwrap();
     let moved = Instance::start(shop.service(&new).await).await;
     shop.expect_each_event_once_in_order().await;
@@ -237,7 +238,7 @@ async fn move_without_a_service_leaves_the_record_of_the_new_source() {
     let change = BrokerMove::plan(&shop.store, &new, Some(Arc::clone(&old)), &orders).await.unwrap().unwrap();
     new.declare(&orders[0]).await.unwrap();
     let queues = Vec::from_iter(change.queues().map(|(_, queue)| queue.clone()));
-    let draining = super::consumer(shop.store.clone()).start_all(old, queues).await.unwrap();
+    let draining = bare(super::consumer(shop.store.clone())).start_all(old, queues).await.unwrap();
     let has_left = timeout(TIMEOUT, change.run(Some(draining), std::future::pending(), || ())).await;
     assert!(has_left.unwrap().unwrap());
 

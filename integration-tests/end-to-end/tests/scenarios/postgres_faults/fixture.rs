@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_end_to_end::database::Database;
@@ -48,7 +49,7 @@ impl Fixture {
 
     #[expect(clippy::unused_self, reason = "mirrors `consumer`")]
     pub(crate) fn consumer_on(&self, inbox: PgInbox, handler: impl Handler<PgInbox>) -> Consumer<PgInbox> {
-        Consumer::new(inbox, handler).max_batch(10)
+        bare(Consumer::new(inbox, handler)).max_batch(10)
     }
 
     /// A consumer without background queries, so that every COMMIT and every connection is a lane's.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Message, Subscription};
 use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::foreign::Script;
@@ -71,8 +72,9 @@ async fn run_child(role: &str) {
         })
     });
     let broker = connect(amqp).await.unwrap();
-    let consumer = Consumer::new(PgInbox::with_options(database.pool(6), options), handler).deadline(None);
-    let subscription = Subscription::new(schema, schema).unwrap();
+    let consumer =
+        bare(Consumer::new(PgInbox::with_options(database.pool(6), options), handler)).deadline(None);
+    let subscription = Subscription::new(schema, schema).unwrap().failures_at_broker();
     consumer.run(broker, subscription, std::future::pending()).await.unwrap();
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::node;
@@ -16,7 +17,8 @@ use super::fixture::inserting_handler;
 #[tokio::test]
 async fn message_released_at_shutdown_is_not_overtaken() {
     let db = Database::create(&node::shared_postgres().await.url(), "stopped").await;
-    let (broker, subscription) = (MemoryBroker::new(), Subscription::new("stopped", "orders").unwrap());
+    let (broker, subscription) =
+        (MemoryBroker::new(), Subscription::new("stopped", "orders").unwrap().failures_at_broker());
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     for id in ["first", "second"] {
@@ -33,7 +35,7 @@ async fn message_released_at_shutdown_is_not_overtaken() {
     let claim = "BEGIN; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('stopped', 'first')";
     sqlx::raw_sql(claim).execute(&mut other).await.unwrap();
     let consumer =
-        Consumer::new(PgInbox::with_options(db.pool(3), db.options()), inserting_handler()).lanes(1);
+        bare(Consumer::new(PgInbox::with_options(db.pool(3), db.options()), inserting_handler())).lanes(1);
     let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
     db.until_blocked("the consumer waits for the claim").await;
     running.until(async {}).await.unwrap();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{BoxError, Destination, Failure, Message, Subscription};
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_true};
 use aftercommit_end_to_end::{products, unique_suffix};
@@ -76,14 +77,12 @@ async fn each_surviving_order_gets_one_parcel_and_no_other_gets_any() {
         async || products::connect(&test_servers::services::rabbitmq::url().unwrap()).await.unwrap();
 
     let (name, broker) = (format!("failover_{}", unique_suffix()), connect().await);
-    let orders = Subscription::new("shipping", &name)
-        .unwrap()
-        .with_binding(&name, "order.created")
-        .failures_in_database();
+    let orders =
+        Subscription::new("shipping", &name).unwrap().with_binding(&name, "order.created").unordered();
     broker.declare(&orders).await.unwrap();
     let store = PgInbox::connect(&url("consumer")).await.unwrap();
     store.migrate().await.unwrap();
-    let consumer = Consumer::new(store, typed_fn(ship)).retention(Retention::days(7));
+    let consumer = bare(Consumer::new(store, typed_fn(ship))).retention(Retention::days(7));
     let consumer = consumer.start(broker, orders).await.unwrap();
     let mut relays = Vec::new();
     for _ in 0..2 {
@@ -130,8 +129,7 @@ async fn each_surviving_order_gets_one_parcel_and_no_other_gets_any() {
         relay.until(async {}).await.unwrap();
     }
     wait_for(&standby, "NOT EXISTS (SELECT id FROM orders EXCEPT SELECT order_id FROM parcels)").await;
-    let (broker, queue) =
-        (connect().await, Subscription::new("shipping", &name).unwrap().failures_in_database());
+    let (broker, queue) = (connect().await, Subscription::new("shipping", &name).unwrap().unordered());
     let is_empty = async || match broker.lag(&queue).await {
         Ok(Some(0)) => Ok(()),
         lag => Err(format!("{lag:?}")),

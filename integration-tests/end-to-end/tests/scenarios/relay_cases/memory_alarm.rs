@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::Message;
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::node;
@@ -40,7 +41,7 @@ async fn blocked_publishing_holds_no_transaction() {
     db.append(&waiting.iter().map(|id| event(&queue.destination(), id)).collect::<Vec<_>>()).await;
     let relay = test_relay(inbox.outbox()).lanes(1).publish_within(Duration::from_secs(2));
     let relay = relay.start(Arc::clone(&queue.broker)).await.unwrap();
-    let consumer = Consumer::new(inbox, handler).lanes(1);
+    let consumer = bare(Consumer::new(inbox, handler)).lanes(1);
     let consumer = consumer.start(Arc::clone(&queue.broker), queue.subscription.clone()).await.unwrap();
 
     let is_down = || relay.signals().iter().any(|signal| signal.part() == "broker" && !signal.is_up());

@@ -65,7 +65,7 @@ impl Shop {
             Product::RabbitMq => Subscription::topic(consumer, &self.topic),
             _ => Subscription::new(consumer, &self.topic),
         };
-        subscription.unwrap().failures_in_database()
+        subscription.unwrap().unordered()
     }
 
     pub(super) fn subscription(&self) -> Subscription {

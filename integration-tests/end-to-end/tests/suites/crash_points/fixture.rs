@@ -36,8 +36,8 @@ impl Fixture {
         tokio::spawn(tick(Arc::clone(&sandbox)));
         let has_key = retry.blocks_keys();
         let is_ordered = has_key && brokers.absent().iter().all(|(ability, _)| *ability != Ability::Order);
-        let mut subscription = sandbox.subscription(CONSUMER, TOPIC)?.with_retry(retry);
-        subscription.failures = failures;
+        let subscription =
+            sandbox.subscription(CONSUMER, TOPIC)?.with_retry(retry).unordered().with_failures(failures);
         let broker = sandbox.connect().await?;
         broker.declare(&subscription).await?;
         let tiers =

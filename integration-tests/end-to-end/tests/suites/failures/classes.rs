@@ -58,7 +58,7 @@ const TIERS: [Duration; 3] =
 
 fn subscription(name: &str) -> Subscription {
     let tiers = RetryPolicy::new(TIERS).expect("non-zero").with_max_local_delay(Duration::ZERO);
-    Subscription::new(name, name).expect("valid names").with_retry(tiers)
+    Subscription::new(name, name).expect("valid names").failures_at_broker().with_retry(tiers)
 }
 
 pub(crate) async fn each_class(product: Product) -> TestResult {

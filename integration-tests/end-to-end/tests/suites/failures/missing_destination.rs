@@ -19,7 +19,7 @@ const OTHERS: usize = 200;
 
 fn subscription(name: &str) -> Subscription {
     let tier = RetryPolicy::new([TIER]).expect("non-zero").with_max_local_delay(Duration::ZERO);
-    Subscription::new(name, name).expect("valid names").with_retry(tier)
+    Subscription::new(name, name).expect("valid names").failures_at_broker().with_retry(tier)
 }
 
 /// The dead-letter destination is deleted.

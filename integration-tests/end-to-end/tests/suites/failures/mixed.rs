@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::metrics::Metrics;
@@ -52,7 +53,7 @@ fn subscription(name: &str) -> Subscription {
     let tiers = RetryPolicy::new([1, 2].map(Duration::from_secs))
         .expect("non-zero")
         .with_max_local_delay(Duration::ZERO);
-    Subscription::new(name, name).expect("valid names").with_retry(tiers)
+    Subscription::new(name, name).expect("valid names").failures_at_broker().with_retry(tiers)
 }
 
 /// Applied, rejected and dead-lettered messages add up to exactly those published.
@@ -61,7 +62,7 @@ pub(crate) async fn accounted_for(product: Product) -> TestResult {
     let messages = messages(product);
     let ids = |of: fn(Kind) -> bool| ids(messages, of);
     let setup = Setup::new(product, "mixed", subscription).await?;
-    let consumer = Consumer::new(setup.database.inbox(), TestHandler).max_batch(20);
+    let consumer = bare(Consumer::new(setup.database.inbox(), TestHandler)).max_batch(20);
     let running = consumer.start(setup.broker.clone(), setup.subscription.clone()).await?;
     setup.publish(messages_with_ids(&ids(|_| true))).await;
 

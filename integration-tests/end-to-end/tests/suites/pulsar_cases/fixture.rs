@@ -60,7 +60,10 @@ impl Setup {
     }
 
     pub(crate) fn subscription(&self) -> Subscription {
-        Subscription::new(&*self.topic, &*self.topic).expect("valid names").with_retry(self.retry.clone())
+        Subscription::new(&*self.topic, &*self.topic)
+            .expect("valid names")
+            .failures_at_broker()
+            .with_retry(self.retry.clone())
     }
 
     pub(crate) fn dead_letter_topic(&self) -> String {

@@ -1,5 +1,6 @@
 //! Ids and bodies as other clients write them.
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::Message;
 use aftercommit_end_to_end::database::effect;
 use aftercommit_end_to_end::metrics::Metrics;
@@ -99,7 +100,7 @@ async fn undecodable_messages_are_dead_lettered_byte_for_byte() -> TestResult {
     python_client::run(&setup, vec![send_batches(&setup.topic, messages.len(), "ZSTD", &messages)]).await?;
     setup.until_entries(1).await;
     Metrics::install();
-    let consumer = Consumer::new(database.inbox(), reading());
+    let consumer = bare(Consumer::new(database.inbox(), reading()));
     let member = consumer.start(connect(setup.config()).await?, setup.subscription()).await?;
     setup.until_no_backlog().await;
     database.expect_one_effect_each(&ids(0..6), TIMEOUT).await;

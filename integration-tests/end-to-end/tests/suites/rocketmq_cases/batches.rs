@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{BoxError, Broker, Failure, IdPolicy, RetryPolicy, Subscription};
 use aftercommit_end_to_end::database::Database;
@@ -56,8 +57,10 @@ impl Batches {
         Metrics::install();
         let url = format!("{}&invisible_time=10000{query}", Product::RocketMq.url(""));
         let name = format!("members-{}", unique_suffix());
-        let (broker, subscription) =
-            (products::connect(&url).await?, change(Subscription::new(&name, &name)?));
+        let (broker, subscription) = (
+            products::connect(&url).await?,
+            change(Subscription::new(&name, &name)?.unordered().failures_at_broker()),
+        );
         broker.declare(&subscription).await?;
         Ok(Self {
             url,
@@ -96,9 +99,9 @@ impl Batches {
         };
         let store = self.database.inbox();
         (self.tune)(if self.is_leased {
-            Consumer::leased(store, on_lease(move |_| work()))
+            bare(Consumer::leased(store, on_lease(move |_| work())))
         } else {
-            Consumer::new(store, handler_fn(move |_: &mut PgConnection, _| Box::pin(work())))
+            bare(Consumer::new(store, handler_fn(move |_: &mut PgConnection, _| Box::pin(work()))))
         })
     }
 
