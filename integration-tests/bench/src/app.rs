@@ -33,7 +33,7 @@ pub(crate) enum Workload {
     Defaults,
     /// A batch handler with one insert per batch.
     InsertBatch,
-    /// One insert per message, in a [`Service`] with its defaults.
+    /// One insert per message, in a [`Service`] with its defaults, but unordered.
     Service,
 }
 
@@ -69,7 +69,7 @@ async fn start_service(
     shape: Shape,
     meter: &Arc<Meter>,
 ) -> Result<Started> {
-    let subscription = subscription(&fixture.name)?.with_prefetch(shape.prefetch)?;
+    let subscription = subscription(&fixture.name)?.failures_in_database().with_prefetch(shape.prefetch)?;
     let stop = CancellationToken::new();
     let service = Service::with_broker(store, metered(fixture, Mode::Consume, meter).await?)
         .consumer_with(subscription, |store| inserting(store).lanes(shape.connections))
@@ -133,13 +133,18 @@ pub(crate) async fn subscribe(
     subscription: Subscription,
     meter: &Arc<Meter>,
 ) -> Result<Running> {
-    Ok(consumer.start(metered(fixture, Mode::Consume, meter).await?, subscription).await?)
+    Ok(bare(consumer).start(metered(fixture, Mode::Consume, meter).await?, subscription).await?)
+}
+
+/// Turns off the defaults that the baselines lack. The cells `service` and `one-defaults` measure what those cost.
+pub(crate) const fn bare<S: InboxStore>(consumer: Consumer<S>) -> Consumer<S> {
+    consumer.without_circuit_breaker().prune(false).wait_for_servers(false)
 }
 
 /// Starts a consumer with the default prefetch and its own broker connection.
 pub(crate) async fn start_unmetered(fixture: &Fixture, consumer: Consumer<PgInbox>) -> Result<Running> {
     let broker = broker(&fixture.target, &fixture.name).await?;
-    Ok(consumer.start(broker, subscription(&fixture.name)?).await?)
+    Ok(bare(consumer).start(broker, subscription(&fixture.name)?).await?)
 }
 
 /// A new connection to the broker that feeds the meter.
@@ -180,10 +185,12 @@ pub(crate) async fn declare_on(fixture: &Fixture, broker: &dyn Broker) -> Result
     Ok(())
 }
 
+/// It is unordered, and stays so if its failures move from the broker to the database.
+///
 /// The retry delays are short enough to be held in the client, so there are no retry tiers to remove afterwards.
 pub(crate) fn subscription(queue: &str) -> Result<Subscription> {
     let retry = RetryPolicy::new([Duration::from_secs(1); 3])?;
-    Ok(Subscription::new(CONSUMER, queue)?.with_retry(retry))
+    Ok(Subscription::new(CONSUMER, queue)?.unordered().failures_at_broker().with_retry(retry))
 }
 
 pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broker>> {

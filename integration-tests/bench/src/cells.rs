@@ -6,6 +6,7 @@ mod chain;
 mod config;
 mod console;
 mod contended;
+mod defaults;
 mod fifo;
 mod held;
 mod held_retries;
@@ -71,7 +72,7 @@ fn applies(cell: Cell, broker: Product, options: &Options) -> bool {
         }
         Cell::SlowKey => broker == Product::Kafka,
         Cell::Fifo => broker == Product::RocketMq,
-        Cell::MirrorMysql => matches!(broker, Product::RabbitMq | Product::Kafka),
+        Cell::OneDefaults | Cell::MirrorMysql => matches!(broker, Product::RabbitMq | Product::Kafka),
         Cell::Partitions => matches!(broker, Product::Kafka | Product::Pulsar),
         _ => true,
     }
@@ -84,6 +85,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
     let backlog = |aggregates| backlog::long_against_short(target, options, aggregates);
     Ok(match cell {
         Cell::One => vec![throughput::one(target, options).await?],
+        Cell::OneDefaults => vec![defaults::against_plain(target, options).await?],
         Cell::Batch => vec![throughput::batch(target, options).await?],
         Cell::OneMysql => vec![on_mysql(target, async |mysql| throughput::one(mysql, options).await).await?],
         Cell::Remote => vec![throughput::remote(target, options).await?],

@@ -58,6 +58,7 @@ impl ChildConsumer {
             r#"consumer = "{CONSUMER}"
             source = "{name}"
             retry = ["1s", "1s", "1s"]
+            circuit_breaker = false
             {settings}"#
         )?;
         let broker = match target.product {
@@ -132,5 +133,5 @@ pub(crate) async fn consume(broker: Product, queue: &str, work: Work) -> Result<
         Work::Order => app::ordering(store),
     };
     let broker = app::broker(&target, queue).await?;
-    Ok(consumer.run(broker, app::subscription(queue)?, async { drop(closed.await) }).await?)
+    Ok(app::bare(consumer).run(broker, app::subscription(queue)?, async { drop(closed.await) }).await?)
 }

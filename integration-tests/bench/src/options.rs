@@ -128,7 +128,7 @@ pub(crate) struct Options {
     /// Messages per unbatched inbox run; other runs scale with it (other benchmarks: three times as many)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub(crate) messages: u32,
-    /// Distinct message keys on Kafka; 0 for no keys
+    /// Distinct message keys on Kafka and in the one-defaults cell; 0 for no keys
     #[arg(long, default_value_t = 1_000)]
     pub(crate) keys: u32,
     /// Size of a message's body

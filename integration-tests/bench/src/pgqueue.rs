@@ -117,7 +117,7 @@ impl PgQueue {
                 Consumer::batch(store, insert).max_batch(size)
             }
         };
-        Ok(consumer.lanes(handler.lanes()).start(broker, self.subscription.clone()).await?)
+        Ok(app::bare(consumer).lanes(handler.lanes()).start(broker, self.subscription.clone()).await?)
     }
 
     /// Fills and empties the queue. Returns the rate from the first handler's start until the last message is deleted.

@@ -1,6 +1,6 @@
 //! Latency through three handlers in a chain, on a service that is otherwise idle.
 //!
-//! Each handler has its own queue and inserts one row. In a `Service` with default settings and a pool of 10, the first two also
+//! Each handler has its own queue and inserts one row. In a `Service` with unordered subscriptions and a pool of 10, the first two also
 //! append the next event, which its relay publishes. The baseline's handlers have 4 connections each, and publish directly
 //! after their commit.
 //!
@@ -86,9 +86,9 @@ async fn service(target: &Target) -> Result<f64> {
     let before = |next: &Fixture| Hop::Before(store.outbox(), app::destination(next));
     let (arrived, mut arrivals) = unbounded_channel();
     let service = Service::with_broker(store.clone(), app::broker_for_all_queues(target).await?)
-        .consumer(app::subscription(&first.name)?, before(second))
-        .consumer(app::subscription(&second.name)?, before(third))
-        .consumer(app::subscription(&third.name)?, Hop::Last(arrived))
+        .consumer(app::subscription(&first.name)?.failures_in_database(), before(second))
+        .consumer(app::subscription(&second.name)?.failures_in_database(), before(third))
+        .consumer(app::subscription(&third.name)?.failures_in_database(), Hop::Last(arrived))
         .relay()
         // The default would install signal handlers, after which Ctrl-C no longer ends the benchmark.
         .shutdown_on(std::future::pending());

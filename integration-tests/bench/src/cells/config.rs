@@ -1,7 +1,7 @@
 //! The cells of `aftercommit consume`. It runs as a process, timed by the rows that it writes.
 //!
 //! - `config`: `consume` and a Rust consumer with a typed handler each insert three fields of 18,000 JSON orders. Both have
-//!   default settings, apart from `key = "/id"`, without which `consume` would use one lane and the Rust consumer four.
+//!   the settings of a bare consumer. `consume` also has `key = "/id"`, without which it would use one lane and the Rust consumer four.
 //! - `ordered`: `consume` has `max_batch = 500` and no key, so it handles 18,000 orders on one connection, 2 ms away. The
 //!   baseline is that of `remote`. Each order must have one row, in publishing order. Pulsar uses a failover subscription.
 //!   A NORMAL topic on RocketMQ has no order, so there `consume` is limited to one lane and only the rows are verified.
@@ -73,6 +73,8 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
         Side::Config { settings, .. } => {
             let config = format!(
                 r#"{settings}
+                failures = "broker"
+                prune = false
                 [on."*"]
                 sql = "INSERT INTO {}.orders (id, sku, qty) VALUES (:id, :sku, :qty)"
                 params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#,

@@ -35,7 +35,10 @@ pub(super) async fn against_plain(target: &Target, options: &Options) -> Result<
 async fn rate(target: &Target, events: u32) -> Result<f64> {
     let fixture = Fixture::open(target).await?;
     let (mut orders, name) = (Orders::create(&fixture).await?, &fixture.name);
-    app::broker(target, name).await?.declare(&app::subscription(name)?.ordered()).await?;
+    app::broker(target, name)
+        .await?
+        .declare(&app::subscription(name)?.failures_in_database().ordered())
+        .await?;
     let outgoing = |number| Outgoing::new(app::destination(&fixture), event(number));
     app::publish_all(&fixture, (0..events).map(outgoing)).await?;
     wait_until_idle().await?;

@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::http_app::HttpApp;
 use crate::meter::Meter;
+use crate::metered::Mode;
 use crate::options::Options;
 use crate::plain::{self, Poster, Shape, Work};
 use crate::report::{Figure, Row};
@@ -96,9 +97,10 @@ async fn start_consumer(
         Guarantee::AtLeastOnce => Consumer::leased(store, endpoint),
         Guarantee::Verified => Consumer::verified(store, endpoint),
     };
-    let consumer = consumer.lanes(CALLS.into()).circuit_breaker();
+    let consumer = app::bare(consumer).lanes(CALLS.into()).circuit_breaker();
     let subscription = app::subscription(&fixture.name)?.with_prefetch(PREFETCH)?.failures_in_database();
-    app::subscribe(fixture, consumer, subscription, meter).await.map(Started::Consumer)
+    let broker = app::metered(fixture, Mode::Consume, meter).await?;
+    Ok(Started::Consumer(consumer.start(broker, subscription).await?))
 }
 
 async fn start_plain(fixture: &Fixture, url: &str, meter: &Arc<Meter>) -> Result<Started> {

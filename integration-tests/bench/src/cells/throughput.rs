@@ -11,7 +11,7 @@
 //! - `batch-loop`: the same against 4 connections with hand-written batches of 50 and one write per message. A run takes
 //!   about two seconds, so it needs 15 rounds: medians of fewer fall on either side of the threshold.
 //! - `set`: 4 lanes with batches of 100 and set-based statements on both sides, with 30,000 messages (120,000 on Kafka).
-//! - `service`: 16 lanes on both sides, with 12,000 messages. The service has no relay and no endpoints, as by default.
+//! - `service`: 16 lanes on both sides, with 12,000 messages. The service is unordered, and has no relay and no endpoints.
 
 use crate::app::Workload;
 use crate::error::{Error, Result};

@@ -27,6 +27,8 @@ pub(crate) enum Cell {
     One,
     /// The same on MySQL
     OneMysql,
+    /// The one cell with keys and every default setting, on RabbitMQ and Kafka
+    OneDefaults,
     /// The one cell with the database 2 ms away
     Remote,
     /// `Service` with its defaults ÷ a bare `Consumer`, 16 lanes each
@@ -169,6 +171,7 @@ impl Subject {
             Self::Inbox => &[
                 Cell::One,
                 Cell::OneMysql,
+                Cell::OneDefaults,
                 Cell::Remote,
                 Cell::Service,
                 Cell::Batch,
