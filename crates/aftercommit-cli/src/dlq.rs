@@ -61,8 +61,8 @@ const fn role(command: &FilteredCommand) -> Role {
     if changes { Role::Operator } else { Role::Reader }
 }
 
-const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \
-    created when the subscription is declared, unless it has failures in the database (--failures database)";
+const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; only a consumer with failures \
+    at the broker has a dead-letter queue, so for any other pass its --database or --config";
 const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client, another reader of these dead letters or an \
     open transaction, then run the command again (a --wait above 60s waits longer)";
 const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";

@@ -139,9 +139,13 @@ impl Subject {
         self.check(None).await.map_or_else(failed, Report::into_findings)
     }
 
+    /// A consumer that has neither a file nor a record is assumed to have the default.
     fn derives_retention(&self) -> bool {
-        self.retention.is_none()
-            && self.config.as_ref().is_some_and(|config| config.stated_pruning() != Some(false))
+        let prunes = match &self.config {
+            Some(config) => config.stated_pruning() != Some(false),
+            None => self.recorded_retentions.is_empty(),
+        };
+        prunes && self.retention.is_none()
     }
 
     /// With `stop`, it tells the terminal what it waits for.
@@ -199,7 +203,7 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
         return Some(Finding::warn(
             "the inbox retention",
             what,
-            "enable pruning, or set `retention`, such as 7d; for a Rust consumer that prunes, pass --retention",
+            "enable pruning and limit how long the source keeps messages, or set `retention`, such as 7d",
         ));
     };
     let place = format!("the inbox retention of {}", format_duration(age));

@@ -20,9 +20,8 @@ broker = "amqp://shop:${RABBITMQ_PASSWORD}@localhost"
 source = "orders"
 database = "sqlite:stock.db"
 id = "/orderId"
-failures = "database"
+key = "/sku"
 retry = ["30s", "5m", "30m"]
-retention = "7d"
 
 [on."order.created"]
 sql = "UPDATE stock SET n = n - :qty WHERE sku = :sku"

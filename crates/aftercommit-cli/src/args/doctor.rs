@@ -53,7 +53,7 @@ pub(crate) struct DoctorArgs {
     /// It has no retry tiers, because it does not retry or blocks keys
     #[arg(long, requires = "consumer", conflicts_with = "retry")]
     no_retries: bool,
-    /// How long it keeps inbox records, such as 7d
+    /// How long it keeps inbox records, such as 7d (default: as recorded, else derived from its source)
     #[arg(long, value_name = "TIME", requires = "consumer", value_parser = parse_duration)]
     pub(crate) retention: Option<Duration>,
     /// Its prefetch (default: 100)

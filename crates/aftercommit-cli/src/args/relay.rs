@@ -13,8 +13,8 @@ Examples:
   aftercommit relay --database sqlite:shop.db --broker kafka://localhost:9092 --order partition --order metrics=none
   aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@localhost:5672 --allow-unroutable-type order.noted
   aftercommit relay --database sqlite:shop.db --broker 'amqp://guest:guest@localhost:5672?management=http://localhost:15672' \
-    --consumer inventory-service --source inventory.orders --binding orders.events/order.created --failures database \
-    --consumer shipping --source shipping --binding orders.events/order.paid --failures database
+    --consumer inventory-service --source inventory.orders --binding orders.events/order.created \
+    --consumer shipping --source shipping --binding orders.events/order.paid
 
 A relay creates no queue; it waits until each required consumer has declared its own.
 --config supplies the URLs, the schema and the settings in its [relay] table, which the flags override.

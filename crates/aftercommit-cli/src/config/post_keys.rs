@@ -129,7 +129,7 @@ mod tests {
             ("max_batch = 10", POST, "set `lanes` for concurrency"),
             ("failures = 'broker'", POST, "verified delivery needs failures in the database"),
             ("ordered = true\nfailures = 'broker'", sql, "`ordered` needs failures in the database"),
-            ("ordered = true\nblocking_keys = false", sql, "contradicts ordered = true"),
+            ("ordered = true\nblocking_keys = false", sql, "contradicts `ordered`"),
         ] {
             let error = parse(top, routes).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

@@ -122,7 +122,7 @@ fn error_names_file_line_and_key() {
         ),
         (
             "retention = \"7d\"",
-            "blocking_dead_letters = true",
+            "blocking_dead_letters = true\nfailures = 'broker'",
             "stock.toml:5: blocking_dead_letters: only a dead letter in the database",
         ),
         (

@@ -6,7 +6,7 @@ use aftercommit::admin::Admin;
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::dead_letters::{DeadLetterFilter, DeadLetters, Query, State};
 use aftercommit::inbox::driver::admin::Role;
-use aftercommit::inbox::driver::deployment::Deployment;
+use aftercommit::inbox::driver::deployment::{Deployment, Stage};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use tokio_util::sync::CancellationToken;
@@ -38,15 +38,23 @@ impl<'a> Target<'a> {
     ) -> Result<Self, CommandError> {
         let config = args.connection.load()?;
         let mut target = Self { args, stop, is_database: false, role, config, recorded: Vec::new() };
-        if target.own_config().is_none()
-            && let Ok(Some(url)) = target.database_url()
-        {
-            let store = args.store.with_config(target.config.as_ref());
-            let read = known::deployments(&url, &store, args.consumer.as_deref(), args.source.as_deref());
-            target.recorded = unless_stopped(stop, "the database", async { Ok(read.await) }).await?;
+        if target.own_config().is_none() {
+            target.recorded = target.read_records(args.consumer.as_deref()).await?;
         }
-        target.is_database = target.choose_storage()? == FailureStorage::Database;
+        let storage = match (args.failures, target.own_config()) {
+            (Some(storage), _) => storage,
+            (None, Some(config)) => target.storage_of(config).await?,
+            (None, None) => target.infer_storage()?,
+        };
+        target.is_database = storage == FailureStorage::Database;
         Ok(target)
+    }
+
+    async fn read_records(&self, consumer: Option<&str>) -> Result<Vec<Deployment>, CommandError> {
+        let Ok(Some(url)) = self.database_url() else { return Ok(Vec::new()) };
+        let store = self.args.store.with_config(self.config.as_ref());
+        let read = known::deployments(&url, &store, consumer, self.args.source.as_deref());
+        self.wait_for_database(async { Ok(read.await) }).await
     }
 
     /// The config file, unless `--consumer` is not its stored name. The file then only gives the URLs, and the record the rest.
@@ -56,11 +64,23 @@ impl<'a> Target<'a> {
         self.args.consumer.as_deref().is_none_or(|consumer| consumer == stored_name).then_some(config)
     }
 
-    fn choose_storage(&self) -> Result<FailureStorage, CommandError> {
-        let args = self.args;
-        if let Some(storage) = args.failures.or_else(|| Some(self.own_config()?.first().failures)) {
-            return Ok(storage);
+    /// A file that states no storage does not move a consumer's failures away from the broker, so its dead letters are still there.
+    async fn storage_of(&self, config: &Config) -> Result<FailureStorage, CommandError> {
+        let first = config.first();
+        if first.states_failures() {
+            return Ok(first.failures);
         }
+        let records = self.read_records(Some(first.consumer.as_str())).await?;
+        let is_at_broker = records.iter().any(|record| {
+            let is_current = config.subscriptions.iter().any(|it| it.source == record.source);
+            is_current && record.stage == Stage::Started && record.failures() == FailureStorage::Broker
+        });
+        Ok(if is_at_broker { FailureStorage::Broker } else { first.failures })
+    }
+
+    /// Chooses the storage of a consumer without a config file.
+    fn infer_storage(&self) -> Result<FailureStorage, CommandError> {
+        let args = self.args;
         if self.shared(Deployment::failures) == Some(FailureStorage::Database) {
             return Ok(FailureStorage::Database);
         }
@@ -177,7 +197,8 @@ impl<'a> Target<'a> {
             );
         }
         // An empty policy, because dead letters need no retry tiers.
-        let subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
+        let subscription =
+            Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?).failures_at_broker();
         let broker = self.wait_for_broker(connect_to_broker(&url)).await?;
         Ok(DeadLetters::new(broker, subscription)
             .idle_timeout(self.args.wait)

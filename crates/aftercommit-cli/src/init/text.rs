@@ -10,10 +10,6 @@ use super::statement;
 use crate::args::InitArgs;
 
 const SETTINGS: &str = "
-# Retries and dead letters are kept in the database; `aftercommit dlq list --config FILE` shows them.
-failures = \"database\"
-# How long a duplicate is recognised.
-retention = \"7d\"
 # Waiting messages share a transaction, including now(), and its round trips to the database.
 max_batch = 100
 ";

@@ -128,9 +128,12 @@ mod tests {
 
     #[test]
     fn options_belong_to_the_consumer_before_them() {
-        let line = "--consumer a --source qa --binding e/1 --binding e/2 --consumer b --failures database --binding e/3 --source qb";
-        assert_eq!(parse(line).unwrap(), ["a qa Broker 1 2", "b qb Database 3"]);
-        assert_eq!(parse("--binding e/1 --source q --consumer a --binding e/2").unwrap(), ["a q Broker 1 2"]);
+        let line = "--consumer a --source qa --binding e/1 --binding e/2 --consumer b --failures broker --binding e/3 --source qb";
+        assert_eq!(parse(line).unwrap(), ["a qa Database 1 2", "b qb Broker 3"]);
+        assert_eq!(
+            parse("--binding e/1 --source q --consumer a --binding e/2").unwrap(),
+            ["a q Database 1 2"]
+        );
     }
 
     #[test]
