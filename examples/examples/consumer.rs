@@ -19,7 +19,7 @@ async fn ship(db: &mut sqlx::PgConnection, order: &OrderPlaced) -> anyhow::Resul
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
     let store = PgInbox::connect(&std::env::var("DATABASE_URL")?).await?;
-    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered(); // Within each key.
+    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?;
     let service = Service::new(store, std::env::var("BROKER_URL").or(std::env::var("DATABASE_URL"))?);
     Ok(service.consumer(orders, Router::new().event(ship).ignore_others()).relay().run().await?)
 }

@@ -79,7 +79,7 @@ async fn main() -> anyhow::Result<()> {
     let table = "CREATE TABLE IF NOT EXISTS orders (order_id TEXT NOT NULL, status TEXT NOT NULL)";
     sqlx::query(table).execute(store.pool()).await?;
 
-    let orders = Subscription::topic("router-service", OrderPlaced::TOPIC)?.ordered();
+    let orders = Subscription::topic("router-service", OrderPlaced::TOPIC)?;
     let router = Router::new().event(create_v1).event(create_v2).event(cancel);
     Ok(Service::new(store, args.broker).consumer(orders, router).run().await?)
 }

@@ -1,4 +1,4 @@
-//! An HTTP API with an outbox and two ordered consumers. The API places and cancels orders, `inventory` reserves or releases
+//! An HTTP API with an outbox and two consumers. The API places and cancels orders, `inventory` reserves or releases
 //! an item for each and replies, and `order-status` records the replies.
 
 use std::path::PathBuf;
@@ -32,10 +32,10 @@ struct Args {
 
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS orders (
-        id INTEGER PRIMARY KEY, version INTEGER NOT NULL DEFAULT 1,
+        id INTEGER PRIMARY KEY,
         is_cancelled INTEGER NOT NULL DEFAULT FALSE, status TEXT NOT NULL DEFAULT 'pending');
     CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);
-    CREATE TABLE IF NOT EXISTS reservations (order_id INTEGER PRIMARY KEY, version INTEGER NOT NULL, status TEXT NOT NULL)";
+    CREATE TABLE IF NOT EXISTS reservations (order_id INTEGER PRIMARY KEY, status TEXT NOT NULL)";
 
 #[derive(Serialize, Deserialize)]
 struct OrderPlaced {
@@ -75,12 +75,14 @@ struct Shop {
 }
 
 impl Shop {
-    /// Commits a change and its event together. `sql` returns the order's new version, or no row if the change does not apply.
+    /// Commits a change and its event together. `sql` affects no row if the change does not apply.
+    /// It runs first, because its lock keeps the order's events in order.
     async fn change(&self, id: i64, sql: &'static str, event: Event) -> Result<StatusCode, ApiError> {
         let mut tx = self.store.begin().await?;
-        let version: Option<i64> = sqlx::query_scalar(sql).bind(id).fetch_optional(&mut *tx).await?;
-        let Some(version) = version else { return Ok(StatusCode::CONFLICT) };
-        self.store.outbox().append(&mut tx, &event.in_sequence(format!("order-{id}"), version)?).await?;
+        if sqlx::query(sql).bind(id).execute(&mut *tx).await?.rows_affected() == 0 {
+            return Ok(StatusCode::CONFLICT);
+        }
+        self.store.outbox().append(&mut tx, &event.with_aggregate_id(format!("order-{id}"))?).await?;
         tx.commit().await?;
         self.store.outbox().wake_relays();
         Ok(StatusCode::ACCEPTED)
@@ -88,13 +90,12 @@ impl Shop {
 }
 
 async fn place(State(shop): State<Shop>, Path(order_id): Path<i64>) -> Result<StatusCode, ApiError> {
-    let sql = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING RETURNING version";
+    let sql = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING";
     shop.change(order_id, sql, Event::of(&OrderPlaced { order_id })?).await
 }
 
 async fn cancel(State(shop): State<Shop>, Path(order_id): Path<i64>) -> Result<StatusCode, ApiError> {
-    let sql = "UPDATE orders SET is_cancelled = TRUE, version = version + 1
-               WHERE id = $1 AND NOT is_cancelled RETURNING version";
+    let sql = "UPDATE orders SET is_cancelled = TRUE WHERE id = $1 AND NOT is_cancelled";
     shop.change(order_id, sql, Event::of(&OrderCancelled { order_id })?).await
 }
 
@@ -131,7 +132,7 @@ async fn reserve(
     set_reservation(db, outbox, order.order_id, status).await
 }
 
-/// Relies on the ordered subscription: if it ran before `reserve`, the item would stay reserved.
+/// Relies on the order of each key: if it ran before `reserve`, the item would stay reserved.
 async fn release(
     db: &mut SqliteConnection,
     order: &OrderCancelled,
@@ -149,11 +150,10 @@ async fn set_reservation(
     order_id: i64,
     status: &str,
 ) -> anyhow::Result<()> {
-    let upsert = "INSERT INTO reservations VALUES ($1, 1, $2)
-                  ON CONFLICT (order_id) DO UPDATE SET version = version + 1, status = $2 RETURNING version";
-    let version: i64 = sqlx::query_scalar(upsert).bind(order_id).bind(status).fetch_one(&mut *db).await?;
+    let upsert = "INSERT INTO reservations VALUES ($1, $2) ON CONFLICT (order_id) DO UPDATE SET status = $2";
+    sqlx::query(upsert).bind(order_id).bind(status).execute(&mut *db).await?;
     let reply = Event::of(&ReservationChanged { order_id, status: status.to_owned() })?;
-    Ok(outbox.append(db, &reply.in_sequence(format!("reservation-{order_id}"), version)?).await?)
+    Ok(outbox.append(db, &reply.with_aggregate_id(format!("reservation-{order_id}"))?).await?)
 }
 
 async fn record_status(db: &mut SqliteConnection, reply: &ReservationChanged) -> anyhow::Result<()> {
@@ -171,8 +171,8 @@ async fn main() -> anyhow::Result<()> {
     let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
     stock.bind(args.stock).execute(store.pool()).await?;
 
-    let orders = Subscription::topic("inventory", OrderPlaced::TOPIC)?.ordered();
-    let replies = Subscription::topic("order-status", ReservationChanged::TOPIC)?.ordered();
+    let orders = Subscription::topic("inventory", OrderPlaced::TOPIC)?;
+    let replies = Subscription::topic("order-status", ReservationChanged::TOPIC)?;
     let service = Service::new(store.clone(), args.broker)
         .consumer(orders, Router::new().event(reserve).event(release).with_state(store.outbox()))
         .consumer(replies, Router::new().event(record_status))

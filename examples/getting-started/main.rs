@@ -37,7 +37,7 @@ async fn open_database(path: &std::path::Path) -> anyhow::Result<SqliteInbox> {
 async fn place_order(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
     let mut tx = store.begin().await?;
     sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
-    let placed = Event::of(&OrderPlaced { order_id })?.in_sequence(format!("order-{order_id}"), 1)?;
+    let placed = Event::of(&OrderPlaced { order_id })?.with_aggregate_id(format!("order-{order_id}"))?;
     store.outbox().append(&mut tx, &[placed]).await?;
     tx.commit().await?;
     println!("order {order_id} is placed");
@@ -57,7 +57,7 @@ async fn notify(_db: &mut SqliteConnection, parcel: &ParcelShipped) -> anyhow::R
 }
 
 fn service(store: &SqliteInbox, broker_url: &str) -> anyhow::Result<Service<SqliteInbox>> {
-    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
+    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?;
     let parcels = Subscription::topic("notifier", ParcelShipped::TOPIC)?;
     Ok(Service::new(store.clone(), broker_url)
         .consumer(orders, Router::new().event(ship).with_state(store.outbox()))

@@ -44,7 +44,10 @@ async fn failures_at_the_broker_are_refused() -> anyhow::Result<()> {
     else {
         panic!("{result:?}");
     };
-    assert!(["shipping", "minimal", "failures_in_database"].iter().all(|it| reason.contains(it)), "{reason}");
+    assert!(
+        ["shipping", "minimal", "failures at the broker"].iter().all(|it| reason.contains(it)),
+        "{reason}"
+    );
     let opened = broker.dead_letters(&Subscription::topic("shipping", "orders")?).await;
     assert!(matches!(opened, Err(BrokerError::Topology { .. })));
     Ok(())

@@ -26,7 +26,7 @@ impl Project {
     }
 
     fn publish(&self, to: &str, event_type: &str, version: &str, id: Option<&str>, body: &str) {
-        // Each has its own key, because a dead letter blocks its key in an ordered subscription.
+        // Each has its own key, because a dead letter blocks its key.
         let mut message =
             Message::new(body.to_owned()).with_key(id.unwrap_or("no-id").to_owned()).with_type(event_type);
         message.id = id.map(|id| id.to_owned().into());
