@@ -11,8 +11,9 @@ use test_servers::services::kafka::Node;
 
 use self::site::{STORED, Site};
 
-const NO_RETRIES: &str = "failures = 'database'\nretry = []";
-const LATE_RETRY: &str = "failures = 'database'\nretry = ['1h']";
+const NO_RETRIES: &str = "retry = []";
+const AT_BROKER: &str = "failures = 'broker'\nretry = []";
+const LATE_RETRY: &str = "circuit_breaker = false\nretry = ['1h']";
 const OPEN_ACCOUNT: &str = "INSERT INTO accounts VALUES ('new')";
 
 /// Its destination does not exist yet.
@@ -166,7 +167,7 @@ fn stored_dead_letters(site: &mut Site) {
 }
 
 fn dead_letters_at_the_broker(site: &mut Site) {
-    site.consume("retry = []").publish("new", 1).fires("dead_letters_at_broker", "1 dead letter");
+    site.consume(AT_BROKER).publish("new", 1).fires("dead_letters_at_broker", "1 dead letter");
     site.sql(OPEN_ACCOUNT).run("dlq replay --config FILE --all").expect(0);
     site.until_rows("entries", 1).sql("UPDATE inbox_activity SET minute = minute - 10").clears();
 }
@@ -183,7 +184,7 @@ fn dead_letters_of_an_earlier_instance(site: &mut Site) {
 fn dead_letter_above_the_size_limit(site: &mut Site) {
     let node = on_kafka(site);
     let kafka = node.operator().unwrap();
-    site.consume("retry = []");
+    site.consume(AT_BROKER);
     kafka.configure_topic("s.c.dead", &[("max.message.bytes", "100")]).unwrap();
     site.publish("new", 1).fires("dead_letter_refused", "cannot publish dead letters").follow_runbook();
     kafka.configure_topic("s.c.dead", &[("max.message.bytes", "2000000")]).unwrap();
@@ -270,7 +271,7 @@ fn event_has_failed(site: &mut Site) {
 
 #[test]
 fn healthy_service_fires_none_through_a_deploy_and_an_idle_hour() {
-    const CONFIG: &str = "failures = 'database'\ncircuit_breaker = true\nretention = '7d'";
+    const CONFIG: &str = "retention = '7d'";
     let site = &mut Site::new("");
     let _node = on_kafka(site);
     let pass = |site: &mut Site, minutes| assert_eq!(site.watch(minutes, |_| true), BTreeSet::new());

@@ -131,7 +131,7 @@ fn outage_of_the_record_stops_a_discard_but_a_full_disk_does_not() {
 #[test]
 fn discards_at_the_broker_are_traceable() {
     let job = migrated(None);
-    job.configure(ROUTE);
+    job.configure(&format!("failures = 'broker'\n{ROUTE}"));
     job.publish(["a", "b"].map(|id| json!({ "id": id, "n": 1.5 }).to_string()), &[]);
     let mut consumer = job.start(&[]);
     consumer

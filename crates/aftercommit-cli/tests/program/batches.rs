@@ -105,7 +105,9 @@ fn batch_shares_round_trips_behind_a_transaction_pooler() {
     messages[121]["amount"] = json!(-5000);
     let (node, database) = (Node::start(NodeOptions::default()).unwrap(), Database::new());
     let pooler = Pooler::start(&node, 2).unwrap();
-    let (pooled, log) = consume(format!("{}?pgbouncer=true", pooler.url()), CONFIG, &messages);
+    // A stored failure would add its own round trips.
+    let config = format!("failures = 'broker'\n{CONFIG}");
+    let (pooled, log) = consume(format!("{}?pgbouncer=true", pooler.url()), &config, &messages);
     let (direct, direct_log) = consume(database.url(), CONFIG, &messages);
     assert_eq!(results(&pooled), results(&direct));
     assert_eq!(summary(&log), summary(&direct_log));

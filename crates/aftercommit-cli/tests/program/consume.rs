@@ -40,19 +40,19 @@ fn check_prepares_every_statement_and_changes_nothing() {
         (
             ":sku\"",
             ":sku; DELETE FROM stok\"",
-            "stock.toml:10: on.\"order.created\".sql: the database refuses the statement: no such table: stok",
+            "stock.toml:9: on.\"order.created\".sql: the database refuses the statement: no such table: stok",
         ),
         (
             ":sku\"",
             ":sku AND n > ?\"",
-            "stock.toml:10: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
+            "stock.toml:9: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
         ),
         (
             "sqlqueue:queue.db",
             "${AFTERCOMMIT_UNSET}",
             "stock.toml:2: broker: the environment variable AFTERCOMMIT_UNSET is not set",
         ),
-        ("retention = \"7d\"", "lanes = 2", "stock.toml:6: lanes: the maximum on sqlite is 1"),
+        ("key = \"/sku\"", "lanes = 2", "stock.toml:6: lanes: the maximum on sqlite is 1"),
     ] {
         home.write("stock.toml", example("stock.toml").replace(old, new));
         for command in [&check[..], &CONSUME] {
@@ -65,6 +65,7 @@ fn check_prepares_every_statement_and_changes_nothing() {
 const PAYMENTS: &str = r#"consumer = "ledger"
 source = "payments"
 type = "/type"
+failures = "broker"
 
 [on.paid]
 sql = """
@@ -178,7 +179,7 @@ fn on_postgres_values_are_exact_and_invalid_ones_are_named() {
     let changes = [("DROP", "a note that is longer than its column"), ("", "")];
     let reasons =
         consume_payments(&database.url(), &changes, "applied 1, duplicates 0, retried 0, dead-lettered 1");
-    assert!(reasons.contains("the field /note") && reasons.contains("ledger.toml:7"), "{reasons}");
+    assert!(reasons.contains("the field /note") && reasons.contains("ledger.toml:8"), "{reasons}");
     assert_eq!(
         query(&database.url(), "SELECT id FROM payments WHERE note LIKE '%DROP TABLE%' ORDER BY id"),
         ["p-0", "p-1"]
@@ -201,6 +202,6 @@ fn on_postgres_check_plans_each_statement() {
     };
     check("CALL sell(:sku, :qty::int); INSERT INTO stock VALUES (concat(:sku, '!'), 1)").expect(0);
     check("INSERT INTO stock VALUES (:sku, :qty) ON CONFLICT (sku) DO NOTHING")
-        .expect_stderr(2, "stock.toml:10");
+        .expect_stderr(2, "stock.toml:9");
     assert!(query(&database.url(), "SELECT sku FROM stock").is_empty());
 }

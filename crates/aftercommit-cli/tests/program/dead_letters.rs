@@ -43,14 +43,13 @@ impl Fixture {
     fn in_home(home: Home, url: &str) -> Self {
         let runtime = Runtime::new().unwrap();
         let name = format!("orders.{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
-        let routed = |queue: &str| {
-            Subscription::new("x", queue).unwrap().with_binding(format!("{name}.events"), "order")
-        };
+        let at_broker = |source: &str| Subscription::new("x", source).unwrap().failures_at_broker();
+        let routed = |queue: &str| at_broker(queue).with_binding(format!("{name}.events"), "order");
         let (mut billing, mut audit, events) = if product_of(url).unwrap().routes {
             let events = Destination::new(format!("{name}.events")).with_routing_key("order");
             (routed(&name), routed(&format!("{name}.audit")), events)
         } else {
-            let both = Subscription::new("x", &name).unwrap();
+            let both = at_broker(&name);
             (both.clone(), both, Destination::new(&name))
         };
         let consumer = |name: &str| aftercommit::core::ConsumerName::new(name).unwrap();

@@ -8,7 +8,7 @@ use crate::service::{Service, example_home, get};
 fn consumer_serves_its_metrics_and_logs_only_json() {
     let (home, _) = example_home();
     home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
-    home.write("bad.jsonl", r#"{"orderId": "a\nb\u009b"}"#);
+    home.write("bad.jsonl", r#"{"orderId": "a\nb\u009b", "sku": "plum"}"#);
     home.run(&["publish", "bad.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     let mut consumer = Service::start(
         &home,
@@ -27,7 +27,7 @@ fn consumer_serves_its_metrics_and_logs_only_json() {
     let events: Vec<serde_json::Value> =
         consumer.stop().lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     let error = events.iter().find(|event| event["level"] == "ERROR").unwrap();
-    assert_eq!([&error["message_id"], &error["error"]], [r"a\nb\u{9b}", "the field /sku is missing or null"]);
+    assert_eq!([&error["message_id"], &error["error"]], [r"a\nb\u{9b}", "the field /qty is missing or null"]);
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn wait_ends_on_timeout_or_signal_and_skips_a_refused_login() {
     let closed = format!("postgres://127.0.0.1:{}/db", port.get());
     let relay = ["relay", "--broker", "sqlqueue:queue.db", "--database", &closed];
     home.run(&[&relay[..], &["--wait", "1s"]].concat()).expect_stderr(3, "waiting for a server");
-    assert!(!home.run(&relay).expect(3).err.contains("waiting"));
-    let mut waiting = Service::start(&home, &[&relay[..], &["--wait"]].concat());
+    assert!(!home.run(&[&relay[..], &["--wait", "0s"]].concat()).expect(3).err.contains("waiting"));
+    let mut waiting = Service::start(&home, &relay);
     waiting.until_logged("waiting for a server");
     waiting.stop();
     let unknown_role = test_servers::services::postgres::url().unwrap().replacen("://", "://no-such-", 1);

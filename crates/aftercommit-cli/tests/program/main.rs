@@ -22,6 +22,7 @@ mod crash;
 #[cfg(feature = "postgres")]
 mod database;
 mod dead_letters;
+mod defaults;
 mod demo;
 mod dlq;
 mod doctor;

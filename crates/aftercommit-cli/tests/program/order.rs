@@ -24,8 +24,8 @@ fn publish_keyless(job: &Job, entries: impl Iterator<Item = (u32, u32)>) {
 /// Publishes 20 entries each for the missing account 0 and the account 1, alternately, and waits for a retry.
 fn with_a_failing_account(database: Option<String>, keys: &str) -> (Job, Service) {
     let retry = vec!["200ms"; 900];
-    let job =
-        Job::new(database, LOG, &format!("id = ['/account', '/n']\nretry = {retry:?}\n{keys}\n{APPEND}"));
+    let settings = format!("id = ['/account', '/n']\nretry = {retry:?}\ncircuit_breaker = false\n{keys}");
+    let job = Job::new(database, LOG, &format!("{settings}\n{APPEND}"));
     publish_keyless(&job, (0..40).map(|n| (n % 2, n / 2)));
     let mut consumer = job.start(&[]);
     consumer.until("a second attempt", |it| {
@@ -57,7 +57,8 @@ pub(crate) fn keyless_messages_wait_for_a_retry(database: Option<String>, failur
 
 pub(crate) fn retry_blocks_only_its_key(database: Option<String>, keys: &str) {
     let (job, mut consumer) = with_a_failing_account(database, &format!("key = '/account'\n{keys}"));
-    assert!(consumer.log().contains("order: by the field /account; later messages wait"));
+    let order = "order: by the field /account, within each queue or partition; later messages wait";
+    assert!(consumer.log().contains(order), "{}", consumer.log());
     consumer.until("the other account", |_| job.count("log") == 20);
     finish_in_order(&job, consumer);
 }
@@ -97,7 +98,8 @@ fn single_active_consumer_keeps_the_order_across_three_instances() {
 
 /// Dead-letters two entries each for the missing accounts 2 and 3.
 fn with_dead_letters(keys: &str) -> Job {
-    let job = Job::new(None, LOG, &format!("id = '/n'\nretry = []\n{keys}\n{APPEND}"));
+    let settings = format!("id = '/n'\nretry = []\nunordered = true\ncircuit_breaker = false\n{keys}");
+    let job = Job::new(None, LOG, &format!("{settings}\n{APPEND}"));
     publish_keyless(&job, (0..4).map(|n| (2 + n % 2, n)));
     let mut consumer = job.start(&[]);
     consumer.until_logged("dead-lettered 4");
@@ -118,7 +120,7 @@ fn dlq_filters_by_configured_key_in_both_storages_and_after_import() {
         assert!(job.run("dlq show --id 1").expect(0).out.contains("ordering key     3\n"));
     };
     expect_found(&with_dead_letters("key = '/account'\nfailures = 'database'"));
-    let job = with_dead_letters("key = '/account'");
+    let job = with_dead_letters("key = '/account'\nfailures = 'broker'");
     expect_found(&job);
     job.configure(&format!("id = '/n'\nkey = '/account'\nfailures = 'database'\n{APPEND}"));
     job.run("dlq import").expect(0);
@@ -204,6 +206,7 @@ fn several_sources_share_the_consumer_and_provide_their_routing_key() {
 source = [{ name = "a", bindings = ["events/order.created"] }, "b"]
 id = ["type", "/n"]
 type = "routing_key"
+failures = "broker"
 [on."order.created"]
 also = ["b"]
 sql = "INSERT INTO seen VALUES (:id)"

@@ -62,7 +62,7 @@ impl Deployment {
 }
 
 /// Lets later messages fail too, so that the circuit breaker opens without waiting for retries.
-pub(crate) const PROBING: &str = "blocking_keys = false";
+pub(crate) const PROBING: &str = "failures = 'broker'\nblocking_keys = false";
 
 pub(crate) const RENAMES: [[&str; 3]; 2] = [
     ["ALTER TABLE orders RENAME TO old", "handler", "ALTER TABLE old RENAME TO orders"],

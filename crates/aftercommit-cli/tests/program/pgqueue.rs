@@ -14,6 +14,7 @@ fn new_schema() -> (String, String) {
 fn configure(home: &Home, database: &str, settings: &str) {
     let config = format!(
         "consumer = 'c'\nsource = 'orders'\ndatabase = '{database}'\nid = '/id'\nkey = '/key'\nretry = []\n{settings}\n\
+         circuit_breaker = false\n\
          [on.'*']\nsql = 'INSERT INTO effects (id) VALUES (:id)'\nparams = {{ id.text = '/id' }}"
     );
     home.write("c.toml", config);
@@ -37,7 +38,7 @@ fn one_url_serves_every_command_and_failures_default_to_the_database() {
     let (url, schema) = new_schema();
     query(&url, EFFECTS);
     configure(&home, &url, &format!("broker = '{url}'\nfailures = 'broker'"));
-    run(&home, "consume --check").expect_prints(2, &["c.toml:8: ", "set failures = \"database\""]);
+    run(&home, "consume --check").expect_prints(2, &["c.toml:8: ", "keeps no retries or dead letters"]);
     configure(&home, &url, &format!("broker = '{url}'\nmigrate = false"));
     run(&home, "doctor").expect_prints(1, &["the broker's tables do not exist"]);
     run(&home, "migrate")

@@ -27,6 +27,7 @@ async fn consumer(url: &str, queue: &str) -> Result<Running, ConsumerError> {
         })
     });
     Consumer::new(PgInbox::connect(url).await?, handler)
+        .wait_for_servers(false)
         .start(connect(queue).await.unwrap(), subscription())
         .await
 }
@@ -69,7 +70,7 @@ fn consumers_relays_and_commands_share_two_pooled_connections() {
     for _ in 0..2 {
         let error = chain(&runtime.block_on(consumer(&plain, &queue)).unwrap_err());
         assert!(error.contains("pgbouncer=true"), "{error}");
-        let relay = home.run(&["relay", "--database", &plain, "--broker", &queue]).expect(3);
+        let relay = home.run(&["relay", "--database", &plain, "--broker", &queue, "--wait", "0s"]).expect(3);
         assert!(relay.err.contains("pgbouncer=true"), "{}", relay.err);
     }
     let logged_before = node.log().unwrap().len();

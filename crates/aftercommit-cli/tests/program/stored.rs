@@ -6,6 +6,8 @@ use crate::job::Job;
 use crate::run::Output;
 use crate::service::query;
 
+const AT_BROKER: &str = "failures = 'broker'";
+
 /// A consumer whose statement fails until the key's account exists.
 struct Ledger {
     job: Job,
@@ -20,7 +22,7 @@ impl Ledger {
     /// Publishes messages whose key is their first character, and consumes until `sql` counts this many rows.
     fn consume(&self, settings: &str, ids: &[&str], (sql, count): (&str, usize)) {
         self.job.configure(&format!(
-            "id = '/id'\nretry = []\n{settings}\n[on.'*']\n\
+            "id = '/id'\nretry = []\nunordered = true\ncircuit_breaker = false\n{settings}\n[on.'*']\n\
              sql = 'INSERT INTO entries SELECT (SELECT id FROM accounts WHERE id = :key), :id, count(*) FROM entries'\n\
              params = {{ key.text = 'key', id.text = 'id' }}"
         ));
@@ -77,7 +79,7 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
         commands
             .map(|(command, code)| ledger.json(&format!("dlq {command} --config c.toml --wait 50ms"), code))
     };
-    ledger.consume("blocking_keys = true", &["a1", "a2", "b1"], ("inbox_attempts WHERE failures = 0", 3));
+    ledger.consume(AT_BROKER, &["a1", "a2", "b1"], ("inbox_attempts WHERE failures = 0", 3));
     ledger.assert_prints("inbox show a1 --database DB", 0, "it was dead-lettered");
     ledger.assert_prints("dlq list --database DB", 0, "no dead letters; used the database, not the broker");
     ledger.assert_prints("dlq import --config c.toml", 2, "set failures = \"database\"");
@@ -146,7 +148,7 @@ fn changing_several_consumers_must_be_explicit() {
 #[test]
 fn broker_url_with_source_and_consumer_selects_the_broker() {
     let ledger = Ledger::new(None);
-    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    ledger.consume(AT_BROKER, &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     for (line, database, storage) in [
         ("replay --force-overtaken --source s --consumer c --database sqlite:shop.db", "", "broker"),
         ("replay --force-overtaken --source s --consumer c", "sqlite:shop.db", "broker"),
@@ -159,6 +161,14 @@ fn broker_url_with_source_and_consumer_selects_the_broker() {
         command.env("AFTERCOMMIT_BROKER_URL", "sqlqueue:queue.db").env("AFTERCOMMIT_DATABASE_URL", database);
         assert_eq!(Output::of(&mut command).expect(0).json().text("storage"), storage, "{line}");
     }
+
+    // A file that leaves the storage to its default has not moved the dead letters.
+    let config = ledger.job.home.read("c.toml");
+    ledger.job.home.write("c.toml", config.replace(AT_BROKER, ""));
+    assert_eq!(
+        ledger.json("dlq discard --config c.toml --all --dry-run --wait 50ms", 0)["storage"],
+        "broker"
+    );
 }
 
 const READING: [&str; 5] = ["inbox show a1", "inbox list", "inbox stats", "dlq list", "status"];
@@ -167,7 +177,7 @@ const PRUNE: &str = "inbox prune --older-than 7d --force";
 #[test]
 fn commands_refuse_a_missing_table() {
     let ledger = Ledger::new(None);
-    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    ledger.consume(AT_BROKER, &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     ledger.job.rows("DROP TABLE inbox_pauses");
     for command in READING.into_iter().chain([PRUNE]) {
         ledger.assert_prints(&format!("{command} --database DB"), 3, "inbox_pauses is missing");
@@ -181,7 +191,7 @@ fn commands_work_after_the_grant_that_they_print() {
     let database = crate::database::Database::new();
     let mut ledger = Ledger::new(Some(database.url()));
     let role = database.name();
-    ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    ledger.consume(AT_BROKER, &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     query(&database.url(), &format!("CREATE ROLE {role}"));
     ledger.job.database = format!("{}?options=-c%20role%3D{role}", database.url());
     for command in READING {

@@ -10,7 +10,8 @@ use crate::job::Job;
 use crate::run::Output;
 use crate::service::{Service, eventually_within};
 
-pub(super) const STORED: &str = "failures = 'database'";
+/// The default settings, which store failures in the database.
+pub(super) const STORED: &str = "";
 
 pub(super) struct Site {
     /// Each target's address, and its process unless that was killed.
@@ -32,9 +33,11 @@ impl Site {
         Self { targets: Vec::new(), job, database, broker, minutes: Vec::new(), alert }
     }
 
+    /// It prunes only with a `retention`, because a retired source would add a finding to the one under test.
     pub(super) fn consume(&mut self, config: &str) -> &mut Self {
+        let pruning = if config.contains("retention") { "" } else { "prune = false" };
         self.job.configure(&format!(
-            "id = '/id'\n{config}\n[on.'*']\nparams.account.text = '/account'\n\
+            "id = '/id'\n{pruning}\n{config}\n[on.'*']\nparams.account.text = '/account'\n\
              sql = 'INSERT INTO entries VALUES (:account)'"
         ));
         self.start(&["consume", "--config", "c.toml"])

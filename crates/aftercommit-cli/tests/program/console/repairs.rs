@@ -11,7 +11,8 @@ on_databases!(replay_reports_and_skips_overtaken_dead_letters, unread_source_is_
 const REPLAY: &str = "failure-action?action=replay";
 
 /// A price above the limit is retried.
-const CONFIG: &str = "id = '/id'\nkey = '/key'\nfailures = 'database'\n[on.'*']\nrequire_row = true\n\
+const CONFIG: &str = "id = '/id'\nkey = '/key'\nunordered = true\ncircuit_breaker = false\nprune = false\n\
+    [on.'*']\nrequire_row = true\n\
     params = { id.text = '/id', n.integer = '/n' }\nsql = 'INSERT INTO prices SELECT :id FROM limits WHERE n > :n'";
 
 fn prices(database: Option<String>, retry: &str, prices: &[(&str, u32)]) -> Job {

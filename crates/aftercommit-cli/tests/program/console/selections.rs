@@ -34,7 +34,8 @@ fn checking(html: &str, rows: &[usize]) -> String {
 fn only_selected_dead_letters_change_and_in_their_original_order(database: Option<String>) {
     let job = ledger(database, "database");
     let config = job.home.read("c.toml");
-    job.home.write("c.toml", format!("key = '/account'\n{config}"));
+    job.home
+        .write("c.toml", format!("key = '/account'\nunordered = true\ncircuit_breaker = false\n{config}"));
     publish(&job, Some("new"), &["a1", "a2", "a3", "a4", "a5"]);
     let (consumer, console) = (job.start(&[]), Console::of(&job));
     job.until_rows("inbox_failures WHERE state = 'dead'", 5);

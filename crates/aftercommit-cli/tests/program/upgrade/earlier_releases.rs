@@ -13,6 +13,7 @@ const BILLING: &str = r#"
 consumer = "billing"
 source = "orders"
 failures = "broker"
+prune = false
 
 [on."*"]
 sql = "INSERT INTO applied VALUES (:id)"

@@ -3,7 +3,7 @@
 use super::sample::Sample;
 use crate::each_database::on_databases;
 
-const FULL: &str = "536bc09e/full";
+pub(super) const FULL: &str = "536bc09e/full";
 
 on_databases!(pending_work_runs_once_and_blocked_keys_keep_their_order: on_postgres, on_mysql, on_sqlite);
 on_databases!(provisional_failures_run_again_when_traffic_returns: on_postgres, on_mysql, on_sqlite);
@@ -18,6 +18,8 @@ fn pending_work_runs_once_and_blocked_keys_keep_their_order(database: Option<Str
     assert_eq!(sample.stored("ledger", "waiting"), ["b-2", "c-2", "v-2"]);
     assert_eq!(sample.stored("projection", "early"), ["s-3"]);
     sample.query("INSERT INTO accounts VALUES ('c', 0)");
+    // The upgrade step for a table that has taken several schema versions.
+    sample.write("ledger.toml", &format!("{}\nversion = '*'", sample.read("ledger.toml")));
     sample.publish_entry("ledger.toml", "c", 3);
 
     let mut ledger = sample.consume("ledger.toml");

@@ -32,6 +32,11 @@ fn extend_retention(config: &Path) {
     fs::write(config, format!("retention = '{RETENTION}'\n{}", others.join("\n"))).unwrap();
 }
 
+/// A sample's file as its release used it.
+pub(super) fn recorded_file(folder: &str, name: &str) -> String {
+    fs::read_to_string(Path::new(SAMPLES).join(folder).join(name)).unwrap()
+}
+
 /// [`query`] cannot run a dump, whose calls of `setval` return numbers.
 fn restore_postgres(url: &str, dump: String) {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -96,6 +101,11 @@ impl Sample {
         Output::of(&mut self.command(line)).expect(0).out
     }
 
+    /// Returns the standard error of a command that must fail with a usage error.
+    pub(super) fn refusal(&self, line: &str) -> String {
+        Output::of(&mut self.command(line)).expect(2).err
+    }
+
     pub(super) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} --json"))).unwrap()
     }
@@ -131,6 +141,10 @@ impl Sample {
 
     pub(super) fn replay(&self, config: &str) {
         self.run(&format!("dlq replay --config {config} --all --retention {RETENTION} --wait 50ms"));
+    }
+
+    pub(super) fn read(&self, file: &str) -> String {
+        self.home.read(file)
     }
 
     pub(super) fn write(&self, file: &str, content: &str) {
