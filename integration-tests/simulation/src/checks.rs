@@ -10,6 +10,7 @@ mod lifecycle;
 mod order;
 mod progress;
 mod quiet;
+mod reused_id;
 pub(crate) mod view;
 
 use std::time::Duration;
@@ -37,6 +38,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) enum Rule {
     OneEffect,
     NoLoss,
+    ReusedId,
     Unchanged,
     Order,
     Attempts,
@@ -126,5 +128,6 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
         view.record(event);
     }
     effects::finish(&view).chain(attempts::finish(&view)).for_each(|violation| report(&view, violation));
+    violations.extend(reused_id::check(history));
     violations
 }

@@ -1,6 +1,6 @@
 //! Counts the mechanisms and faults that took effect. A setting counts only when a message was applied under it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::{FailureClass, Settled};
 use aftercommit_inbox::dead_letters::State;
@@ -9,7 +9,7 @@ use aftercommit_memory::driver::{Distribution, QueueKind};
 use crate::history::{Call, Event, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
-use crate::scenario::settings::{Blocking, Mode, Settings, Storage};
+use crate::scenario::settings::{Blocking, Mode, Order, Settings, Storage};
 use crate::scenario::traffic::Behaviour;
 
 const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
@@ -32,8 +32,11 @@ const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
     ("sequences", |it, _| it.is_sequenced),
     ("a new name", |it, _| it.is_renamed),
     ("a missing route", |it, _| !it.has_route),
-    ("a service", |it, _| it.is_service && !it.is_ordered_service()),
-    ("an ordered service", |it, _| it.is_ordered_service()),
+    ("an unordered service", |it, _| it.is_service && it.order == Order::None),
+    ("the default order", |it, _| it.order == Order::Keys && !it.states_order),
+    ("the default order and ordered_keyless", |it, _| it.order == Order::KeysAndKeylessRetries),
+    ("an ordered service", |it, _| it.order == Order::KeysAndKeyless && it.states_order),
+    ("a recorded order", |it, _| it.order == Order::KeysAndKeyless && !it.states_order),
 ];
 
 const STEPS: &[(&str, fn(Step) -> bool)] = &[
@@ -75,6 +78,8 @@ pub(crate) fn count(scenario: &Scenario, history: &[Event]) -> BTreeMap<String, 
         ("fault: unanswered commit".to_owned(), events(&|it| *it == Kind::UnansweredCommit)),
         ("fault: changed settings".to_owned(), launched.windows(2).filter(|pair| pair[0] != pair[1]).count()),
         ("fault: resend".to_owned(), scenario.traffic.publishes.len() - scenario.traffic.messages.len()),
+        ("fault: reused id".to_owned(), events(&|it| matches!(it, Kind::ReusedId(_, Step::Published)))),
+        ("mechanism: keyless dead letter passed".to_owned(), passed_keyless_dead_letters(scenario, history)),
         ("mechanism: rebalance".to_owned(), events(&|it| *it == Kind::Rebalanced)),
         ("mechanism: pause".to_owned(), events(&|it| matches!(it, Kind::Health(health) if health.is_paused))),
     ]);
@@ -103,4 +108,27 @@ pub(crate) fn count(scenario: &Scenario, history: &[Event]) -> BTreeMap<String, 
         );
     }
     counts
+}
+
+/// Counts the messages without a key that an ordered consumer applied while an earlier one was a dead letter.
+fn passed_keyless_dead_letters(scenario: &Scenario, history: &[Event]) -> usize {
+    if scenario.settings.order == Order::None {
+        return 0;
+    }
+    let mut dead = BTreeSet::new();
+    let mut count = 0;
+    for event in history {
+        match event.kind {
+            Kind::Message(number, _) if !scenario.traffic.is_keyless(number) => {}
+            Kind::Message(number, Step::Stored(State::Dead)) => dead.extend([number]),
+            Kind::Message(number, Step::Replayed | Step::AutoReplayed | Step::RowRemoved) => {
+                dead.remove(&number);
+            }
+            Kind::Message(number, Step::Applied) if dead.first().is_some_and(|first| *first < number) => {
+                count += 1
+            }
+            _ => {}
+        }
+    }
+    count
 }

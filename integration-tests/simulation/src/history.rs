@@ -21,6 +21,8 @@ pub(crate) struct Event {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Message(usize, Step),
+    /// A step of another event that has the id of this applied message.
+    ReusedId(usize, Step),
     FaultBegan(Fault),
     FaultEnded(Fault),
     Rebalanced,
@@ -91,7 +93,7 @@ pub(crate) enum Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
-    /// Whether the message is as it was published, and in lease mode has its id as the idempotency key.
+    /// Whether the message is as it was published, and in lease mode has the expected idempotency key.
     pub(crate) is_intact: bool,
     /// In lease mode, what the lease reports.
     pub(crate) may_have_run: Option<bool>,
@@ -148,6 +150,7 @@ impl fmt::Display for Event {
         write!(f, "{} {instance:12} ", Time(self.at))?;
         match &self.kind {
             Kind::Message(number, step) => write!(f, "message {number}: {step}"),
+            Kind::ReusedId(number, step) => write!(f, "another event with the id {number}: {step}"),
             Kind::FaultBegan(fault) => write!(f, "{fault:?} began"),
             Kind::FaultEnded(fault) => write!(f, "{fault:?} ended"),
             Kind::Rebalanced => f.write_str("the broker rebalanced"),

@@ -27,8 +27,26 @@ use self::report::Summary;
 use self::scenario::Scenario;
 
 /// Together they reach every mechanism and fault in about a minute without optimisation. The longest are first.
-const QUICK_SEEDS: &[u64] =
-    &[680, 456, 3_598_207_998_158, 3_598_362_013_439, 38, 76, 78, 119, 50, 7, 11, 65, 68, 122, 176, 26, 8];
+const QUICK_SEEDS: &[u64] = &[
+    680,
+    456,
+    3_598_207_998_158,
+    3_598_362_013_439,
+    38,
+    76,
+    78,
+    119,
+    50,
+    7,
+    19,
+    11,
+    65,
+    68,
+    122,
+    176,
+    26,
+    8,
+];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The system's allocator takes a tenth of a run. In a test build, this one is unoptimised and slower.

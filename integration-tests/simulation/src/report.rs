@@ -36,7 +36,7 @@ pub(crate) fn explain(scenario: &Scenario, history: &[Event], violation: &Violat
         Kind::Message(..) if messages.is_empty() => {
             event.instance == *instance && event.at + INSTANCE_HISTORY >= *at
         }
-        Kind::Message(number, _) => messages.contains(&number),
+        Kind::Message(number, _) | Kind::ReusedId(number, _) => messages.contains(&number),
         _ => false,
     };
     let recent = history.partition_point(|event| event.at + INSTANCE_HISTORY < *at);

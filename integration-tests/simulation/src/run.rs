@@ -36,6 +36,8 @@ const EXTRA_DRAIN: Duration = Duration::from_mins(10);
 const IDLE: Duration = Duration::from_mins(2);
 /// The producer gives up a resend that an outage delays for longer, because the retention of an hour has to outlast its resends.
 const RESEND_WITHIN: Duration = Duration::from_mins(50);
+/// The time that the consumer gets for an event with a reused id.
+const REUSED_ID_TIME: Duration = Duration::from_secs(30);
 
 /// The parts of a run, which its tasks share.
 struct World {
@@ -80,6 +82,7 @@ async fn drive(world: &Arc<World>) -> Result<(), BoxError> {
     for number in world.servers.remaining() {
         world.recorder.step(number, Step::LeftOver);
     }
+    reuse_id(world).await?;
     world.deployment.shut_down().await;
     world.recorder.record(None, Kind::LossRecorded(world.servers.has_loss().await?));
     Ok(())
@@ -100,6 +103,21 @@ async fn drain(world: &World) -> Result<(), BoxError> {
         }
         limit = EXTRA_DRAIN;
     }
+}
+
+/// Publishes an event of another type under the id of an applied message. The servers report steps by id, so this comes last.
+async fn reuse_id(world: &World) -> Result<(), BoxError> {
+    // A callee's inbox record has no type, and matches any.
+    if world.scenario.settings.has_callee || !world.servers.remaining().is_empty() {
+        return Ok(());
+    }
+    let Some(number) = world.recorder.reuse_last_id(RESEND_WITHIN) else { return Ok(()) };
+    let mut message = world.scenario.traffic.message(number);
+    message.event_type = Some("order.cancelled".to_owned());
+    let publisher = world.servers.producer.publisher().await?;
+    publisher.publish(Outgoing::new(Destination::new("").with_routing_key(SOURCE), message)).await?;
+    sleep(REUSED_ID_TIME).await;
+    Ok(())
 }
 
 async fn produce(world: Arc<World>) -> Result<(), BoxError> {

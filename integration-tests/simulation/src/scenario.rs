@@ -11,7 +11,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::faults::Scheduled;
-use self::settings::{Settings, Storage};
+use self::settings::{Order, Settings, Storage};
 use self::traffic::Traffic;
 
 /// Unlike `StdRng`, its output is the same in every version of rand.
@@ -22,6 +22,10 @@ const DURATIONS: [(u32, Duration); 2] = [(3, Duration::from_mins(60)), (1, Durat
 
 /// One in this many seeds runs a `Service`.
 const SERVICE_EVERY: u64 = 4;
+
+/// The services take these in turn.
+const SERVICE_ORDERS: [Order; 4] =
+    [Order::KeysAndKeylessRetries, Order::Keys, Order::KeysAndKeyless, Order::None];
 
 /// One in this many has a quiet source.
 const QUIET_EVERY: u64 = 7;
@@ -56,10 +60,8 @@ impl Scenario {
         let latency = Duration::from_millis(pick(random, &[0, 4, 4, 30]));
         let mut settings = Settings::choose(random);
         if seed % SERVICE_EVERY == SERVICE_EVERY - 1 {
-            settings = Settings::of_service(
-                settings.instances,
-                distribution != Distribution::Competing && random.random(),
-            );
+            let turn = usize::try_from(seed / SERVICE_EVERY).unwrap_or_default();
+            settings = Settings::of_service(settings.instances, SERVICE_ORDERS[turn % SERVICE_ORDERS.len()]);
         }
         let mut end = weighted(random, &DURATIONS);
         let is_quiet = seed % QUIET_EVERY == QUIET_EVERY - 1;

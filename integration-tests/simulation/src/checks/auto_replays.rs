@@ -170,7 +170,7 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
     let Some(first_failure) = message.steps.0.iter().find(|it| it.step.is_failure()) else { return false };
     let Some(instance) = view.running().next() else { return false };
     let attempts = message.steps.count(|step| matches!(step, Step::AttemptSpent(_)));
-    let is_tracked = match instance.settings.blocking {
+    let is_tracked = match view.blocking(instance, number) {
         _ if view.key(number).is_none() || message.row != Some(State::Dead) => true,
         Blocking::DeadLetters => true,
         // Any other dead letter has let the later messages of its key pass unrecorded.

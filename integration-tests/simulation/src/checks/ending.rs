@@ -116,7 +116,7 @@ fn has_blocked_key(view: &View<'_>, number: usize) -> bool {
     let Some(key) = view.key(number) else { return false };
     let is_waiting = |other: &usize| view.messages[*other].row == Some(State::Waiting);
     let has_key = |other: &usize| view.key(*other) == Some(key);
-    let dead_letters_block = view.running().any(|it| it.settings.blocking == Blocking::DeadLetters);
+    let dead_letters_block = view.running().any(|it| view.blocking(it, number) == Blocking::DeadLetters);
     view.unfinished_rows.iter().any(|other| has_key(other) && is_waiting(other))
         || dead_letters_block && view.dead_rows.iter().any(has_key)
 }

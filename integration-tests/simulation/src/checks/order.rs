@@ -5,7 +5,7 @@ use aftercommit_memory::driver::Distribution;
 use super::view::View;
 use super::{Rule, Violation};
 use crate::history::{Event, Kind, Step};
-use crate::scenario::settings::Blocking;
+use crate::scenario::settings::{Blocking, Order};
 
 /// How often a message runs again after losing its connection, before that is a failure.
 const MAX_RERUNS: usize = 3;
@@ -25,8 +25,9 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
     let message = &view.messages[number];
     !view.scenario.settings.is_sequenced
         && view.instances_since(message.published_at()).any(|instance| {
-            let is_unordered =
-                view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
+            let is_unordered = instance.settings.order == Order::None
+                && view.scenario.distribution == Distribution::Competing
+                && instance.settings.instances > 1;
             // A circuit breaker may spend no attempt for these failures.
             let has_failed_transaction = || {
                 message.missed_deadline_at.is_some()
@@ -34,7 +35,7 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
                     || message.steps.count(|step| matches!(step, Step::WriteLost { .. })) > MAX_RERUNS
             };
             is_unordered
-                || match instance.settings.blocking {
+                || match view.blocking(instance, number) {
                     Blocking::Nothing => {
                         message.steps.has(|step| {
                             step.is_failure() || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))

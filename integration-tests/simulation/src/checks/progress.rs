@@ -90,7 +90,8 @@ impl Progress {
     /// Returns at most one message of each key.
     fn runnable(&self, view: &View<'_>) -> impl Iterator<Item = usize> {
         // A stored key keeps the due time that an earlier deployment gave it.
-        let blocking = view.instances_since(view.ago(RETRY_DELAYS[2])).map(|it| it.settings.blocking).max();
+        let instances = || view.instances_since(view.ago(RETRY_DELAYS[2]));
+        let blocking = instances().map(|it| it.settings.blocking).max();
         let blocks_key = |number: &&usize| {
             // A message that waits for a claim or a lease keeps its place under any policy.
             blocking > Some(Blocking::Nothing) || self.due[*number] <= view.now + IDLE_IN_TRANSACTION_TIMEOUT
@@ -98,7 +99,9 @@ impl Progress {
         let mut keys =
             BTreeSet::from_iter(self.due.keys().filter(blocks_key).filter_map(|number| view.key(*number)));
         if blocking == Some(Blocking::DeadLetters) {
-            keys.extend(view.dead_rows.iter().filter_map(|number| view.key(*number)));
+            let blocks =
+                |number: &&usize| instances().any(|it| view.blocking(it, **number) == Blocking::DeadLetters);
+            keys.extend(view.dead_rows.iter().filter(blocks).filter_map(|number| view.key(*number)));
         }
         // A provisional dead letter blocks as a retry does, even if it may not run again by itself. `AutoReplays` checks the reason.
         let needs_operator = |number: &&usize| {

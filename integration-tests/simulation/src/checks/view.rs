@@ -9,7 +9,7 @@ use super::{DEADLINE, RECOVERY_TIME};
 use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
-use crate::scenario::settings::Settings;
+use crate::scenario::settings::{Blocking, Order, Settings};
 
 pub(crate) struct View<'a> {
     pub(crate) scenario: &'a Scenario,
@@ -195,6 +195,13 @@ impl<'a> View<'a> {
 
     pub(crate) fn key(&self, number: usize) -> Option<usize> {
         self.scenario.traffic.messages[number].key
+    }
+
+    /// Which failures of this message block its key on an instance.
+    pub(crate) fn blocking(&self, instance: &InstanceView, number: usize) -> Blocking {
+        let Settings { order, blocking, .. } = instance.settings;
+        let is_keyless = self.scenario.traffic.is_keyless(number);
+        if is_keyless && order == Order::KeysAndKeylessRetries { Blocking::Retries } else { blocking }
     }
 
     /// The earlier messages of its key that are not applied.

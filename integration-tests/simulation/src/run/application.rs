@@ -19,7 +19,7 @@ use super::process::Process;
 use super::recorder::Recorder;
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
-use crate::scenario::settings::{Mode, RETENTION, Settings};
+use crate::scenario::settings::{Mode, Order, RETENTION, Settings};
 use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, number_of};
 
 const MAX_BATCH: usize = 10;
@@ -35,6 +35,8 @@ pub(super) struct Application(Mutex<State>);
 struct State {
     unrepaired: BTreeSet<usize>,
     failures: BTreeMap<usize, u32>,
+    /// The idempotency key of each message's first unverified call.
+    idempotency_keys: BTreeMap<usize, String>,
 }
 
 impl Application {
@@ -45,6 +47,17 @@ impl Application {
     /// Makes all messages so far good.
     pub(super) fn repair(&self) {
         self.0.lock().unrepaired.clear();
+    }
+
+    /// Whether this key is the same on each call of the message, and no other message has it.
+    fn is_its_key(&self, number: usize, key: &str) -> bool {
+        let keys = &mut self.0.lock().idempotency_keys;
+        if let Some(first) = keys.get(&number) {
+            return first == key;
+        }
+        let is_unique = keys.values().all(|other| other != key);
+        keys.insert(number, key.to_owned());
+        is_unique
     }
 
     /// Returns `true` the first `times` for each message.
@@ -83,8 +96,11 @@ pub(super) fn consumer(
     if let Some(limit) = settings.rate_limit {
         consumer = consumer.rate_limit(limit, Duration::from_secs(1));
     }
-    if settings.has_breaker && !settings.is_service {
-        consumer = consumer.circuit_breaker();
+    if !settings.is_service {
+        consumer = without_defaults(consumer, settings);
+    }
+    if settings.order == Order::KeysAndKeylessRetries {
+        consumer = consumer.ordered_keyless();
     }
     if settings.has_breaker {
         let scenario = Arc::clone(&world.scenario);
@@ -106,6 +122,12 @@ pub(super) fn consumer(
             recorder.step(number, Step::DeadLetterReported(dead.class, dead.attempts));
         }
     })
+}
+
+/// A bare consumer states each setting, because a deployment that silently takes a default may be refused.
+fn without_defaults(consumer: Consumer<ModelStore>, settings: Settings) -> Consumer<ModelStore> {
+    let consumer = consumer.wait_for_servers(false).prune(settings.has_retention);
+    if settings.has_breaker { consumer.circuit_breaker() } else { consumer.without_circuit_breaker() }
 }
 
 struct Billing {
@@ -156,6 +178,13 @@ impl Billing {
         Err(Failure::poison("the body is invalid, or has no route"))
     }
 
+    /// A verified call has the message id. Any other has a key that includes the consumer, so it cannot be the id alone.
+    fn has_expected_key(&self, lease: &Lease, number: usize) -> bool {
+        let key = lease.idempotency_key();
+        let is_id = key == number.to_string();
+        if self.callee.is_some() { is_id } else { !is_id && self.world.application.is_its_key(number, key) }
+    }
+
     async fn call(
         &self,
         message: &Message,
@@ -165,7 +194,7 @@ impl Billing {
         let World { scenario, recorder, application, .. } = &*self.world;
         let (number, behaviour) = self.identify(message)?;
         let is_intact = is_copy_of(message, &scenario.traffic.message(number))
-            && lease.is_none_or(|lease| lease.idempotency_key() == number.to_string());
+            && lease.is_none_or(|lease| self.has_expected_key(lease, number));
         recorder.step(
             number,
             Step::Called(Call { is_intact, may_have_run: lease.map(Lease::may_have_run), continues_batch }),
@@ -189,7 +218,7 @@ impl Billing {
         };
         tokio::time::sleep(scenario.traffic.messages[number].work).await;
         if let Some((callee, lease)) = self.callee.as_ref().zip(lease).filter(|_| end == CallEnd::Succeeded) {
-            while commit_as_callee(callee, lease).await.is_err() {
+            while commit_in_callee(callee, lease).await.is_err() {
                 tokio::time::sleep(CALLEE_BACKOFF).await;
             }
         }
@@ -235,7 +264,7 @@ impl Billing {
     }
 }
 
-async fn commit_as_callee(store: &ModelStore, lease: &Lease) -> Result<(), BoxError> {
+async fn commit_in_callee(store: &ModelStore, lease: &Lease) -> Result<(), BoxError> {
     let id = MessageId::new(lease.idempotency_key())?;
     let mut session = store.open().await?;
     if session.begin_and_claim(lease.consumer(), &[&id]).await? != [true] {

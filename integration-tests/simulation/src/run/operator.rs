@@ -12,7 +12,8 @@ use aftercommit_inbox::driver::dead_letters::{Objection, Summary};
 use tokio::time::sleep;
 
 use super::World;
-use crate::scenario::settings::{Settings, Storage};
+use crate::scenario::Scenario;
+use crate::scenario::settings::{Order, Settings, Storage};
 
 const DRAIN_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -34,21 +35,24 @@ pub(super) async fn drain(world: &World) -> Result<(), BoxError> {
 
 /// Where an inbox record may have been pruned, the operator looks for the message's effect, and discards or forces accordingly.
 pub(super) async fn replay(world: &World) -> Result<(), BoxError> {
+    let is_forced = may_be_overtaken(&world.scenario);
+    let replay = |if_handled| Bulk::replay().force_overtaken(is_forced).if_handled(if_handled);
     for storage in [Storage::Broker, Storage::Database] {
-        for number in
-            run(world, storage, DeadLetterFilter::new(), &Bulk::replay().if_handled(IfHandled::Discard))
-                .await?
-        {
-            let bulk = if world.recorder.is_applied(number) {
-                Bulk::discard()
-            } else {
-                Bulk::replay().if_handled(IfHandled::Replay)
-            };
+        for number in run(world, storage, DeadLetterFilter::new(), &replay(IfHandled::Discard)).await? {
+            let bulk =
+                if world.recorder.is_applied(number) { Bulk::discard() } else { replay(IfHandled::Replay) };
             run(world, storage, DeadLetterFilter::new().message_id(number.to_string()).limit(1), &bulk)
                 .await?;
         }
     }
     Ok(())
+}
+
+/// An ordered consumer's dead letters must replay without being forced, unless a deployment has changed their ordering key.
+fn may_be_overtaken(scenario: &Scenario) -> bool {
+    let changes_key =
+        scenario.faults.iter().any(|it| it.settings.derives_key != scenario.settings.derives_key);
+    scenario.settings.order == Order::None || changes_key
 }
 
 /// Returns the messages that were kept because of a pruned record.

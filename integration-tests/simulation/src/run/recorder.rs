@@ -32,6 +32,7 @@ struct State {
     events: Vec<Event>,
     applied: BTreeSet<usize>,
     active: Vec<Fault>,
+    reused_id: Option<usize>,
 }
 
 impl Recorder {
@@ -58,6 +59,10 @@ impl Recorder {
 
     pub(super) fn record(&self, instance: Option<usize>, kind: Kind) {
         let mut state = self.state.lock();
+        let kind = match kind {
+            Kind::Message(number, step) if state.reused_id == Some(number) => Kind::ReusedId(number, step),
+            other => other,
+        };
         match kind {
             Kind::FaultBegan(fault) => state.active.push(fault),
             Kind::FaultEnded(fault) => state.active.retain(|active| *active != fault),
@@ -88,6 +93,20 @@ impl Recorder {
 
     pub(super) fn is_applied(&self, number: usize) -> bool {
         self.state.lock().applied.contains(&number)
+    }
+
+    /// Returns the last applied message, unless that was longer ago. All further steps with its id belong to another event.
+    pub(super) fn reuse_last_id(&self, within: Duration) -> Option<usize> {
+        let since = self.began.elapsed().saturating_sub(within);
+        let mut state = self.state.lock();
+        let number = state.events.iter().rev().take_while(|event| event.at >= since).find_map(|event| {
+            match event.kind {
+                Kind::Message(number, Step::Applied) => Some(number),
+                _ => None,
+            }
+        });
+        state.reused_id = number;
+        number
     }
 
     pub(super) fn take(&self) -> Vec<Event> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 
-use super::settings::Settings;
+use super::settings::{Order, Settings};
 use super::{Random, seconds, some_of, weighted};
 
 /// After this long, the broker disconnects a frozen instance. It is the default on Kafka.
@@ -103,10 +103,14 @@ pub(super) fn schedule(
             if fault == Fault::Deploy {
                 settings = settings.next(random);
             }
-            let target = random.random_range(0..6);
+            let target: usize = random.random_range(0..6);
             if fault == Fault::Deploy && has_new_type {
                 // Most deployments have the route, and some are rollbacks.
                 settings.has_route = target > 1;
+            }
+            if fault == Fault::Deploy && settings.order != Order::None {
+                // The first deployment has recorded the order, so omitting the call must change nothing.
+                settings.states_order = target.is_multiple_of(3);
             }
             faults.push(Scheduled { fault, at, duration, target, settings });
         }

@@ -34,6 +34,26 @@ pub(crate) enum Blocking {
     DeadLetters,
 }
 
+/// Which messages keep their order across instances. It is the same in all deployments of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// `unordered()`, with which the broker and the blocking decide.
+    None,
+    /// The default.
+    Keys,
+    /// The default with `Consumer::ordered_keyless`. Messages without a key wait for a retry, but not for a dead letter.
+    KeysAndKeylessRetries,
+    /// `ordered()`.
+    KeysAndKeyless,
+}
+
+impl Order {
+    /// Whether the messages without a key of one queue count as one key.
+    pub(crate) const fn includes_keyless(self) -> bool {
+        matches!(self, Self::KeysAndKeylessRetries | Self::KeysAndKeyless)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
     pub(crate) instances: usize,
@@ -41,6 +61,9 @@ pub(crate) struct Settings {
     pub(crate) mode: Mode,
     pub(crate) storage: Storage,
     pub(crate) blocking: Blocking,
+    pub(crate) order: Order,
+    /// Whether the subscription has the call for its order. Without that, the default or the recorded order applies.
+    pub(crate) states_order: bool,
     pub(crate) has_breaker: bool,
     /// Messages per second.
     pub(crate) rate_limit: Option<u32>,
@@ -54,7 +77,7 @@ pub(crate) struct Settings {
     pub(crate) has_route: bool,
     /// Whether a lease handler's callee can write the inbox record.
     pub(crate) has_callee: bool,
-    /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then what it is expected to choose.
+    /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then the expected defaults.
     pub(crate) is_service: bool,
 }
 
@@ -70,6 +93,8 @@ impl Settings {
                 ),
                 storage: pick(random, &[Storage::Broker, Storage::Database]),
                 blocking: pick(random, &[Blocking::Nothing, Blocking::Retries, Blocking::DeadLetters]),
+                order: Order::None,
+                states_order: true,
                 has_breaker: random.random(),
                 rate_limit: pick(random, &[None, None, None, None, Some(3), Some(50)]),
                 has_retention: random.random(),
@@ -87,13 +112,15 @@ impl Settings {
     }
 
     /// Returns the defaults of a `Service`.
-    pub(super) const fn of_service(instances: usize, is_ordered: bool) -> Self {
+    pub(super) const fn of_service(instances: usize, order: Order) -> Self {
         Self {
             instances,
             lanes: None,
             mode: Mode::Single,
             storage: Storage::Database,
-            blocking: if is_ordered { Blocking::DeadLetters } else { Blocking::Nothing },
+            blocking: if matches!(order, Order::None) { Blocking::Nothing } else { Blocking::DeadLetters },
+            order,
+            states_order: matches!(order, Order::None | Order::KeysAndKeyless),
             has_breaker: true,
             rate_limit: None,
             has_retention: false,
@@ -109,10 +136,6 @@ impl Settings {
     /// That needs failures in the database, so a deployment that moves them also changes this.
     pub(crate) fn is_verified(self) -> bool {
         self.has_callee && self.mode == Mode::Leased && self.storage == Storage::Database
-    }
-
-    pub(crate) fn is_ordered_service(self) -> bool {
-        self.is_service && self.blocking == Blocking::DeadLetters
     }
 
     /// Returns the settings of a later deployment, which changes at most one.
@@ -158,18 +181,24 @@ impl Settings {
     /// Returns what the application passes to a `Service`.
     pub(crate) fn service_subscription(self) -> Result<Subscription, ConfigError> {
         let subscription = self.named_subscription()?;
-        Ok(if self.is_ordered_service() { subscription.ordered() } else { subscription })
+        Ok(match self.order {
+            _ if !self.states_order => subscription,
+            Order::None => subscription.unordered(),
+            Order::Keys | Order::KeysAndKeylessRetries => subscription.ordered_by_key(),
+            Order::KeysAndKeyless => subscription.ordered(),
+        })
     }
 
+    /// Returns what the application passes to a bare `Consumer`. It relies on no default, so any deployment can follow another.
     pub(crate) fn subscription(self) -> Result<Subscription, ConfigError> {
         let retry = match self.blocking {
             Blocking::Nothing => RetryPolicy::default(),
             Blocking::Retries => RetryPolicy::default().blocking_keys(),
             Blocking::DeadLetters => RetryPolicy::default().blocking_dead_letters(),
         };
-        let subscription = self.named_subscription()?.with_retry(retry);
+        let subscription = self.named_subscription()?.unordered().with_retry(retry);
         Ok(match self.storage {
-            Storage::Broker => subscription,
+            Storage::Broker => subscription.failures_at_broker(),
             Storage::Database => subscription.failures_in_database(),
         })
     }
@@ -177,12 +206,16 @@ impl Settings {
 
 impl std::fmt::Display for Settings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { instances, mode, storage, blocking, .. } = self;
-        write!(f, "instances={instances} mode={mode:?} failures={storage:?} blocking={blocking:?}")?;
+        let Self { instances, mode, storage, blocking, order, .. } = self;
+        write!(
+            f,
+            "instances={instances} mode={mode:?} failures={storage:?} blocking={blocking:?} order={order:?}"
+        )?;
         self.lanes.map_or(Ok(()), |lanes| write!(f, " lanes={lanes}"))?;
         self.rate_limit.map_or(Ok(()), |limit| write!(f, " rate_limit={limit}/s"))?;
         let flags = [
             (self.is_service, "service"),
+            (!self.states_order, "order_not_stated"),
             (self.is_verified(), "verified"),
             (self.has_breaker, "breaker"),
             (self.has_retention, "retention"),

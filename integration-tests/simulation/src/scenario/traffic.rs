@@ -8,11 +8,13 @@ use aftercommit_memory::driver::Distribution;
 use rand::RngExt as _;
 
 use super::faults::Scheduled;
-use super::settings::Settings;
+use super::settings::{Order, Settings};
 use super::{Random, pick, seconds, some_of, weighted};
 
 /// The delay that [`Behaviour::NamesDelay`] asks for. It needs several retry tiers and a wait in the client.
 pub(crate) const NAMED_DELAY: Duration = Duration::from_secs(350);
+
+const USUAL_TYPE: &str = "order.placed";
 
 /// The event type that only some deployments have a route for.
 pub(crate) const NEW_TYPE: &str = "order.refunded";
@@ -70,7 +72,7 @@ pub(crate) struct Planned {
 
 pub(crate) struct Traffic {
     pub(crate) keys: usize,
-    /// The key whose messages are published without it. An ordered subscription treats those of one queue as one key.
+    /// The key whose messages are published without it. Some orders treat those of one queue as one key.
     implicit_key: Option<usize>,
     /// In the order in which a key's messages are to be applied. The index is a message's number.
     pub(crate) messages: Vec<Planned>,
@@ -92,12 +94,13 @@ impl Traffic {
         let keys = pick(random, &[1, 6, 40, 40, 300, 300]);
         let (keyless_share, unusual_share) =
             (pick(random, &[0.0, 0.0, 0.2]), pick(random, &[0.0, 0.004, 0.015, 0.05]));
+        let keyless_share = if settings.order == Order::Keys { 0.2 } else { keyless_share };
         let unusual_share = if is_quiet { pick(random, &[0.0, 0.2, 0.5]) } else { unusual_share };
         let (behaviours, max_work) = (some_of(random, Behaviour::UNUSUAL), pick(random, &[5, 60, 400]));
         let (mut messages, mut publishes, mut sequences) = (Vec::new(), Vec::new(), vec![0; keys]);
         let times = if is_quiet { rare_arrivals(random, end, faults) } else { arrivals(random, end, faults) };
         for (number, mut at) in times.into_iter().enumerate() {
-            let has_key = settings.is_ordered_service() || !random.random_bool(keyless_share);
+            let has_key = settings.order.includes_keyless() || !random.random_bool(keyless_share);
             let key = has_key.then(|| random.random_range(0..keys));
             let sequence = key.map_or(0, |key| {
                 sequences[key] += 1;
@@ -126,13 +129,19 @@ impl Traffic {
             }
         }
         publishes.sort_unstable();
-        let implicit_key =
-            (settings.is_ordered_service() && distribution == Distribution::SingleActive).then_some(0);
+        let is_one_queue = !matches!(distribution, Distribution::Partitioned(2..));
+        let implicit_key = (settings.order.includes_keyless() && is_one_queue).then_some(0);
         Self { keys, implicit_key, messages, has_new_type: false, publishes }
     }
 
     pub(crate) const fn is_of_new_type(&self, number: usize) -> bool {
         self.has_new_type && number % 11 == 3
+    }
+
+    /// Whether it is published without a key.
+    pub(crate) fn is_keyless(&self, number: usize) -> bool {
+        let key = self.messages[number].key;
+        key.is_none() || key == self.implicit_key
     }
 
     pub(crate) fn is_ignored(&self, number: usize) -> bool {
@@ -143,8 +152,9 @@ impl Traffic {
         let Planned { key, sequence, .. } = self.messages[number];
         let mut message = Message::new(format!("body of {number}")).with_id(number.to_string());
         message.headers.set("tenant", "north");
-        message.event_type = self.is_of_new_type(number).then(|| NEW_TYPE.to_owned());
-        if let Some(key) = key.filter(|_| key != self.implicit_key) {
+        let event_type = if self.is_of_new_type(number) { NEW_TYPE } else { USUAL_TYPE };
+        message.event_type = Some(event_type.to_owned());
+        if let Some(key) = key.filter(|_| !self.is_keyless(number)) {
             message = message.with_key(format!("key-{key}"));
             message.aggregate_id = Some(format!("order-{key}"));
             message.headers.set(header::SEQUENCE, sequence.to_string());
