@@ -4,8 +4,8 @@ import express from "express";
 import pg from "pg";
 import { claim } from "./inbox.js";
 
-const APPEND = `INSERT INTO outbox_events (destination, event_type, routing_key, aggregate_id, payload)
-  VALUES ('orders', $1, $1, $2, $3)`;
+const APPEND = `INSERT INTO outbox_events (event_id, destination, event_type, routing_key, aggregate_id, payload)
+  VALUES ($1, 'orders', $2, $2, $3, $4)`;
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
 // Without listeners, a lost connection would end the process. The next query reports it.
@@ -14,7 +14,7 @@ pool.on("connect", (db) => db.on("error", console.error));
 
 /**
  * Creates a route that does its work once for each message, and responds after the commit.
- * @param {(db: pg.ClientBase, order: { orderId: string, sku: string, qty: number }) => Promise<unknown>} work
+ * @param {(db: pg.ClientBase, order: { orderId: string, sku: string, qty: number }, webhookId: string) => Promise<unknown>} work
  * @returns {express.RequestHandler}
  */
 function once(work) {
@@ -28,8 +28,9 @@ function once(work) {
     const db = await pool.connect();
     try {
       await db.query("BEGIN");
-      if (await claim(db, request.get("webhook-id"))) {
-        await work(db, order);
+      const webhookId = request.get("webhook-id");
+      if (await claim(db, webhookId)) {
+        await work(db, order, webhookId);
       }
       await db.query("COMMIT");
     } catch (error) {
@@ -47,10 +48,12 @@ app.use(express.json({ limit: "10mb" }));
 
 app.post(
   "/orders",
-  once(async (db, order) => {
+  once(async (db, order, webhookId) => {
     const values = [order.orderId, order.sku, order.qty];
     await db.query("INSERT INTO reservations (order_id, sku, qty) VALUES ($1, $2, $3)", values);
-    await db.query(APPEND, ["stock.reserved", order.sku, Buffer.from(JSON.stringify(order))]);
+    // It is the same if the message is posted again after a restore, so consumers drop the repeated event.
+    const eventId = `${webhookId}:stock.reserved`;
+    await db.query(APPEND, [eventId, "stock.reserved", order.sku, Buffer.from(JSON.stringify(order))]);
   }),
 );
 

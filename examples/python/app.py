@@ -9,9 +9,10 @@ from typing import Any
 from flask import Flask, abort, request
 from inbox import claim
 
+# The id is the same if the message is posted again after a restore, so consumers drop the repeated event.
 APPEND = """
-    INSERT INTO outbox_events (destination, event_type, routing_key, aggregate_id, payload)
-    VALUES ('orders', :type, :type, :sku, :payload)
+    INSERT INTO outbox_events (event_id, destination, event_type, routing_key, aggregate_id, payload)
+    VALUES (:cause || ':' || :type, 'orders', :type, :type, :sku, :payload)
 """
 
 app = Flask(__name__)
@@ -41,7 +42,8 @@ def reserve() -> tuple[str, int]:
         if claim(db, request.headers["webhook-id"]):
             db.execute("INSERT INTO reservations (order_id, sku, qty) VALUES (:orderId, :sku, :qty)", order)
             payload = json.dumps(order).encode()
-            db.execute(APPEND, {"type": "stock.reserved", "sku": order["sku"], "payload": payload})
+            event = {"type": "stock.reserved", "sku": order["sku"], "payload": payload}
+            db.execute(APPEND, event | {"cause": request.headers["webhook-id"]})
     return "", 204
 
 

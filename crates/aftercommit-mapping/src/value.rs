@@ -6,7 +6,7 @@ use std::fmt;
 pub const MAX_QUOTED: usize = 60;
 
 /// A value to bind. NULL has a type too, because a prepared statement keeps the types of its first call.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants' names describe them")]
 pub enum Value {
     /// Also a decimal or JSON, as the producer wrote it.

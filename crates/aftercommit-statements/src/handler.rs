@@ -1,12 +1,14 @@
 //! The handler that runs a config file's statements.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use aftercommit::core::driver::dead_letter::readable;
 use aftercommit::core::handling::{is_rebuilding, record_append};
-use aftercommit::core::{Fault, StoreError};
+use aftercommit::core::{ConsumerName, Fault, StoreError};
 use aftercommit::sql::sqlx;
+use aftercommit::sql::sqlx::error::ErrorKind;
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
@@ -16,6 +18,8 @@ use parking_lot::RwLock;
 
 use super::converter;
 use super::dialect::{Cause, Dialect, Prepared};
+use crate::event_ids::SET_ID;
+use crate::event_ids::values::{parameters, with_event_ids};
 use crate::statement::Statement;
 use crate::{Mapping, Route};
 
@@ -23,6 +27,8 @@ const POOLER_ADVICE: &str =
     "check the database; behind PgBouncer in transaction mode, add pgbouncer=true to its URL";
 
 const FOR_EVERY_MESSAGE: &str = "which fails for every message; repair the database or the statement";
+
+const MAY_BE_REPEATED: &str = "; the outbox may already have this event's id or sequence with other content";
 
 #[derive(Debug, thiserror::Error)]
 #[error("check the database's schema and privileges")]
@@ -40,6 +46,8 @@ pub(super) fn had_no_effect(mapping: &Mapping, message: &Message) -> bool {
 
 pub(super) struct SqlHandler<S: Dialect> {
     pub(super) mapping: Arc<Mapping>,
+    /// The name in the inbox records.
+    pub(super) consumer: ConsumerName,
     /// Each statement of each route. It is replaced when its tables change.
     prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
     pub(super) setup: S::Setup,
@@ -60,18 +68,26 @@ pub(super) async fn prepare<S: Dialect>(
     route: &Route,
     statement: &Statement,
 ) -> Result<Prepared, CommandError> {
-    store.prepare(statement, &route.parameters).await.map_err(|error| {
+    store.prepare(statement, &parameters(route)).await.map_err(|error| {
         if let Some(fault) = store.classify(&error) {
             let error = StoreError::new(fault, "failed to prepare a statement").with_source(error);
             return CommandError::new(error, Some(POOLER_ADVICE));
         }
         let hint = if statement.uses_outbox() { "; `aftercommit migrate` creates the outbox" } else { "" };
-        statement.at.error(format!("the database refuses the statement: {}{hint}", describe(&error)))
+        let mut reason = format!("the database refuses the statement: {}{hint}", describe(&error));
+        if statement.event_ids.iter().any(|id| id.is_for_query) {
+            reason = format!("{reason}; if it refuses only what was added to derive the event ids, {SET_ID}");
+        }
+        statement.at.error(reason)
     })
 }
 
 impl<S: Dialect> SqlHandler<S> {
-    pub(super) async fn prepare(store: &S, mapping: &Arc<Mapping>) -> Result<Self, CommandError> {
+    pub(super) async fn prepare(
+        store: &S,
+        consumer: &ConsumerName,
+        mapping: &Arc<Mapping>,
+    ) -> Result<Self, CommandError> {
         let mut all = Vec::new();
         for route in &mapping.routes {
             let mut prepared = Vec::new();
@@ -87,7 +103,13 @@ impl<S: Dialect> SqlHandler<S> {
                 None,
             )
         })?;
-        Ok(Self { mapping: Arc::clone(mapping), prepared: all, setup, store: store.clone() })
+        Ok(Self {
+            mapping: Arc::clone(mapping),
+            consumer: consumer.clone(),
+            prepared: all,
+            setup,
+            store: store.clone(),
+        })
     }
 
     /// A route's statements as they are prepared now.
@@ -109,7 +131,22 @@ impl<S: Dialect> SqlHandler<S> {
             .map(|(index, (statement, prepared))| (index, statement, prepared))
     }
 
-    /// Runs a route's statements, and passes each with its number of affected rows to `ran`.
+    /// The values that a route's statements bind: those that the mapping has read from the message, and its event ids.
+    pub(super) fn values<'a>(
+        &self,
+        route: usize,
+        mapped: &'a [Value],
+        message: &Message,
+    ) -> Result<Cow<'a, [Value]>, Failure> {
+        let route = &self.mapping.routes[route];
+        if route.statements.iter().all(|statement| statement.event_ids.is_empty()) {
+            return Ok(Cow::Borrowed(mapped));
+        }
+        let id = message.resolved_id().ok_or_else(|| Failure::poison("no message id"))?;
+        Ok(Cow::Owned(with_event_ids(mapped, route, &self.consumer, &id)))
+    }
+
+    /// Runs a route's statements with all their [values](Self::values), and passes each with its number of affected rows to `ran`.
     pub(super) async fn run(
         &self,
         db: &mut S::Connection,
@@ -159,7 +196,7 @@ impl<S: Dialect> SqlHandler<S> {
         }
         let reason = |error: &sqlx::Error| format!("{} (the statement at {at}", describe(error));
         if S::may_be_outdated(&error) {
-            match self.store.prepare(statement, &route.parameters).await {
+            match self.store.prepare(statement, &parameters(route)).await {
                 Ok(current) if current.sql.as_str() == prepared.sql.as_str() => {}
                 Ok(current) => {
                     *slot.write() = Arc::new(current);
@@ -176,7 +213,10 @@ impl<S: Dialect> SqlHandler<S> {
         match self.store.diagnose(db, prepared.sql.as_str(), &error).await.unwrap_or(Cause::Schema) {
             Cause::Statement => return Failure::infrastructure(format!("{reason}, {FOR_EVERY_MESSAGE})")),
             Cause::Schema => return Failure::transient(format!("{reason})")).with_source(SchemaFailure),
-            Cause::Value if !statement.parameters.is_empty() => {}
+            Cause::Value if statement.declared_parameters().next().is_some() => {}
+            Cause::Other if may_be_repeated(statement, &error) => {
+                return Failure::transient(format!("{reason}){MAY_BE_REPEATED}"));
+            }
             Cause::Value | Cause::Other => return Failure::transient(format!("{reason})")),
         }
         // No database specifies which parameter it means.
@@ -185,6 +225,13 @@ impl<S: Dialect> SqlHandler<S> {
         let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();
         Failure::poison(format!("{reason}, which binds {})", sources.join(", ")))
     }
+}
+
+/// Whether the error may come from the clause that an insert with derived ids has for a repeated event.
+fn may_be_repeated(statement: &Statement, error: &sqlx::Error) -> bool {
+    let violates_check =
+        error.as_database_error().is_some_and(|it| matches!(it.kind(), ErrorKind::CheckViolation));
+    violates_check && !statement.event_ids.is_empty()
 }
 
 /// It is retried, because another message may still create the row.
@@ -239,7 +286,8 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
         let (read, mut has_effect) = (converter::read(&self.mapping, message)?, false);
         let route = read.mapped.route.clone().map_err(Failure::poison)?;
         let values = read.mapped.values.as_ref().map_err(Failure::poison)?;
-        self.run(db, route, values, |statement, rows| has_effect |= rows > 0 || statement.is_call()).await?;
+        let values = self.values(route, values, message)?;
+        self.run(db, route, &values, |statement, rows| has_effect |= rows > 0 || statement.is_call()).await?;
         read.has_effect.store(has_effect, Ordering::Relaxed);
         Ok(Handled::Applied)
     }

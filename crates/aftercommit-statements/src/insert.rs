@@ -52,7 +52,7 @@ impl<'a> Insert<'a> {
 }
 
 /// Splits at the commas, up to the closing parenthesis.
-fn items<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
+pub(super) fn items<'a>(tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
     let (mut items, mut item, mut depth) = (Vec::new(), Vec::new(), 0);
     for &token in tokens {
         depth += i32::from(matches!(token, "(" | "[")) - i32::from(matches!(token, ")" | "]"));

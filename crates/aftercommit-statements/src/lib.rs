@@ -15,6 +15,7 @@ mod converter;
 #[cfg(feature = "_database")]
 mod dialect;
 mod effects;
+mod event_ids;
 #[cfg(feature = "_database")]
 mod handler;
 mod insert;
@@ -34,6 +35,7 @@ mod update;
 
 pub use converter::install as install_mapping;
 pub use effects::{Effects, Totals};
+pub use event_ids::derive_event_ids;
 pub use location::Location;
 pub use statement::{Statement, mysql_error, other_row_error, parse};
 #[cfg(feature = "_database")]

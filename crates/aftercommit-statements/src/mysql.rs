@@ -150,7 +150,7 @@ impl Dialect for MySqlInbox {
             decimals: placeholders::decimals(&sql, &slots),
             slots,
             types: Types::read(&mut db).await?,
-            compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
+            compares_text: statement.declared_parameters().any(is_text) && tokens.iter().any(is_condition),
             returns_rows: !described.columns().is_empty() && !selects_into,
             has_variables,
             needs_instants: zone.needs_instants(&mut db, statement, &tables).await?,

@@ -4,6 +4,7 @@
 
 use aftercommit_diagnostics::command::CommandError;
 
+use super::event_ids::EventId;
 use super::invisible;
 use super::location::Location;
 use super::syntax::{Syntax, Token, is_word};
@@ -12,8 +13,8 @@ use super::update::Update;
 /// Other statements could end the transaction, or take effect when they are only prepared.
 const ALLOWED: [&str; 8] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "SELECT", "WITH", "CALL"];
 
-const EVENTS: &str = "outbox_events";
-const SCHEDULED: &str = "outbox_scheduled";
+pub(crate) const EVENTS: &str = "outbox_events";
+pub(crate) const SCHEDULED: &str = "outbox_scheduled";
 
 /// One SQL statement of a config file.
 #[derive(Clone, Debug)]
@@ -28,7 +29,16 @@ pub struct Statement {
     pub update: Update,
     /// Where it starts.
     pub at: Location,
+    /// The parameters that were added for the ids of its events.
+    pub(crate) event_ids: Vec<EventId>,
     outbox: OutboxUse,
+}
+
+/// An addition to a statement.
+pub(crate) enum Part {
+    Text(String),
+    /// With its index in the route.
+    Parameter(usize),
 }
 
 impl Statement {
@@ -40,6 +50,28 @@ impl Statement {
             sql.push_str(piece);
         }
         sql
+    }
+
+    /// Adds a part between two tokens. `offset` counts each earlier parameter as it is written, with its name from `names`.
+    pub(crate) fn insert(&mut self, mut offset: usize, part: &Part, names: &[&str]) {
+        let mut index = 0;
+        while offset > self.pieces[index].len() {
+            offset -= self.pieces[index].len() + ":".len() + names[self.parameters[index]].len();
+            index += 1;
+        }
+        match part {
+            Part::Text(text) => self.pieces[index].insert_str(offset, text),
+            Part::Parameter(parameter) => {
+                let rest = self.pieces[index].split_off(offset);
+                self.pieces.insert(index + 1, rest);
+                self.parameters.insert(index, *parameter);
+            }
+        }
+    }
+
+    /// The occurrences of the parameters that the file declares.
+    pub(crate) fn declared_parameters(&self) -> impl Iterator<Item = &usize> {
+        self.parameters.iter().filter(|index| self.event_ids.iter().all(|id| id.parameter != **index))
     }
 
     /// Its first word, in upper case.
@@ -111,7 +143,7 @@ impl OutboxUse {
 }
 
 /// The name may have a prefix.
-fn is_table(token: &str, name: &str) -> bool {
+pub(crate) fn is_table(token: &str, name: &str) -> bool {
     token.trim_matches(['"', '`']).to_ascii_lowercase().ends_with(name)
 }
 
@@ -155,6 +187,7 @@ pub fn parse(
                     require_row: None,
                     update: Update::No,
                     at: at.clone(),
+                    event_ids: Vec::new(),
                     outbox: OutboxUse::default(),
                 });
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use aftercommit::core::ConsumerName;
 use aftercommit::core::driver::Choice;
+use aftercommit::core::driver::handling::new_event_id;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::driver::Session as _;
 use aftercommit::{Consumer, FailureClass};
@@ -13,6 +14,7 @@ use aftercommit_mapping::Value;
 use async_trait::async_trait;
 
 use crate::dialect::Dialect;
+use crate::event_ids::values::with_event_ids;
 use crate::handler::{self, BuildConsumer, SqlHandler};
 use crate::{Effects, Mapping, Route, Statement, choices, converter};
 
@@ -43,7 +45,11 @@ pub trait StatementStore: InboxStore {
     async fn unstated_choices(&self, mapping: &Mapping) -> Result<Vec<Choice>, CommandError>;
 
     /// Begins a transaction for sample messages.
-    async fn dry_run(&self, mapping: &Arc<Mapping>) -> Result<Box<dyn DryRun>, CommandError>;
+    async fn dry_run(
+        &self,
+        name: &ConsumerName,
+        mapping: &Arc<Mapping>,
+    ) -> Result<Box<dyn DryRun>, CommandError>;
 }
 
 /// Takes each statement that has run, with its number of affected rows.
@@ -84,18 +90,22 @@ macro_rules! statement_store {
                 max_batch: usize,
                 effects: Arc<Effects>,
             ) -> Result<Consumer<Self>, CommandError> {
-                Ok(consumer(SqlHandler::prepare(self, mapping).await?, name, max_batch, effects))
+                Ok(consumer(SqlHandler::prepare(self, name, mapping).await?, name, max_batch, effects))
             }
 
             async fn unstated_choices(&self, mapping: &Mapping) -> Result<Vec<Choice>, CommandError> {
                 choices::unstated(self, mapping).await
             }
 
-            async fn dry_run(&self, mapping: &Arc<Mapping>) -> Result<Box<dyn DryRun>, CommandError> {
-                let handler = SqlHandler::prepare(self, mapping).await?;
+            async fn dry_run(
+                &self,
+                name: &ConsumerName,
+                mapping: &Arc<Mapping>,
+            ) -> Result<Box<dyn DryRun>, CommandError> {
+                let handler = SqlHandler::prepare(self, name, mapping).await?;
                 let mut session = self.open().await.map_err(dry_run_failed)?;
                 session.begin().await.map_err(dry_run_failed)?;
-                Ok(Box::new(Transaction { handler, session }))
+                Ok(Box::new(Transaction { handler, session, samples: 0 }))
             }
         }
     };
@@ -136,6 +146,7 @@ fn consumer<S: BuildConsumer>(
 struct Transaction<S: Dialect> {
     handler: SqlHandler<S>,
     session: S::Session,
+    samples: u64,
 }
 
 #[async_trait]
@@ -147,8 +158,12 @@ impl<S: Dialect> DryRun for Transaction<S> {
         ran: Ran<'_>,
     ) -> Result<Result<(), String>, CommandError> {
         self.session.savepoint().await.map_err(dry_run_failed)?;
+        // A sample ignores the inbox, so it must not meet the events of a real message with its id.
+        self.samples += 1;
+        let id = new_event_id(self.samples.into());
+        let values = with_event_ids(values, &self.handler.mapping.routes[route], &self.handler.consumer, &id);
         let db = self.session.connection();
-        let result = match self.handler.run(db, route, values, ran).await {
+        let result = match self.handler.run(db, route, &values, ran).await {
             Ok(()) => S::check_deferred(db).await.map_err(|error| format!("retried: {}", describe(&error))),
             Err(failure) if failure.class() == FailureClass::Poison => {
                 Err(format!("dead-lettered: {}", failure.chain()))

@@ -3,8 +3,10 @@
 /// A database's rules for quotes and comments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syntax {
-    /// PostgreSQL and SQLite.
+    /// PostgreSQL, and the tokens of SQLite.
     Standard,
+    /// It has the standard tokens, but takes other SQL for [event ids](crate::derive_event_ids).
+    Sqlite,
     /// MySQL and MariaDB, without the mode `NO_BACKSLASH_ESCAPES`.
     MySql,
 }

@@ -4,7 +4,7 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
 use aftercommit_mapping::source::Source;
 use aftercommit_mapping::{ANY_TYPE, Versions};
-use aftercommit_statements::{Route, Statement, Syntax, Update};
+use aftercommit_statements::{Route, Statement, Syntax, Update, derive_event_ids};
 
 use super::post_keys::{ENDPOINT_KEYS, refuse_stray};
 use super::read::FILE_KEYS;
@@ -116,7 +116,8 @@ fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CommandError> {
     let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
     let require_row = require_row.as_ref().map(Entry::boolean).transpose()?;
     let statements = sql.items().into_iter().map(|item| statements(item, &names, require_row, syntax));
-    let statements = statements.collect::<Result<Vec<_>, _>>()?.concat();
+    let mut statements = statements.collect::<Result<Vec<_>, _>>()?.concat();
+    derive_event_ids(&mut statements, &names, syntax)?;
     let is_used = |index: usize| statements.iter().any(|statement| statement.parameters.contains(&index));
     if let Some((_, unused)) = declared.iter().enumerate().find(|(index, _)| !is_used(*index)) {
         return Err(unused

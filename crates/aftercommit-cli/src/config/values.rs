@@ -31,7 +31,11 @@ pub(super) fn syntax(option: Option<&str>, in_file: Option<&Entry<'_>>) -> Optio
         }
         _ => DATABASE.given(option).ok()??.url,
     };
-    Some(if DatabaseKind::of(&url).ok()? == DatabaseKind::MySql { Syntax::MySql } else { Syntax::Standard })
+    Some(match DatabaseKind::of(&url).ok()? {
+        DatabaseKind::MySql => Syntax::MySql,
+        DatabaseKind::Sqlite => Syntax::Sqlite,
+        _ => Syntax::Standard,
+    })
 }
 
 /// Parses a name after replacing its environment variables.

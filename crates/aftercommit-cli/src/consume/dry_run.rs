@@ -56,7 +56,8 @@ pub(super) async fn run(
     mapping: &Arc<Mapping>,
     samples: (&Path, &SampleArgs),
 ) -> Result<u8, CommandError> {
-    let mut transaction = with_store!(database, |store| store.dry_run(mapping)).await?;
+    let mut transaction =
+        with_store!(database, |store| store.dry_run(&config.first().consumer, mapping)).await?;
     let apply = async |tried: Tried<'_>| transaction.apply(tried.route, tried.values, &mut print_rows).await;
     let tally = try_samples(config, mapping, samples, apply).await?;
     transaction.rollback().await?;

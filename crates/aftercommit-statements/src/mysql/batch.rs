@@ -36,6 +36,7 @@ impl Batched {
         &self,
         db: &mut MySqlConnection,
         script: &mut Script<'_>,
+        message: &Message,
         read: &Read,
     ) -> Result<bool, sqlx::Error> {
         let (Ok(route), Ok(values), false) =
@@ -43,10 +44,11 @@ impl Batched {
         else {
             return Ok(false);
         };
+        let Ok(values) = self.0.values(*route, values, message) else { return Ok(false) };
         let statements = Vec::from_iter(self.0.to_run(*route));
         let route = &self.0.mapping.routes[*route];
         // It sends no query, because the zone has a fixed offset if there are times.
-        let Ok(times) = self.0.setup.zone.localize(db, &route.parameters, values).await else {
+        let Ok(times) = self.0.setup.zone.localize(db, &route.parameters, &values).await else {
             return Ok(false);
         };
         let (context, mut executions) = (Context { times, row_count: 0 }, Vec::new());
@@ -64,10 +66,12 @@ impl Batched {
     }
 
     /// Applies the first messages together, and returns their number; 0 if the first has to run by itself.
-    async fn apply(&self, db: &mut MySqlConnection, messages: &[Arc<Read>]) -> Result<usize, sqlx::Error> {
+    async fn apply(&self, db: &mut MySqlConnection, messages: &[&Message]) -> Result<usize, sqlx::Error> {
+        let reads: Vec<Arc<Read>> =
+            messages.iter().map_while(|it| converter::read(&self.0.mapping, it).ok()).collect();
         loop {
             let (mut script, mut count) = (Script::new(&self.0.setup), 0);
-            while count < messages.len() && self.add(db, &mut script, &messages[count]).await? {
+            while count < reads.len() && self.add(db, &mut script, messages[count], &reads[count]).await? {
                 count += 1;
             }
             if count < 2 {
@@ -75,7 +79,7 @@ impl Batched {
             }
             match script.run(&self.0.store, db).await? {
                 Ran::Applied(effects) => {
-                    for (read, has_effect) in messages.iter().zip(&effects) {
+                    for (read, has_effect) in reads.iter().zip(&effects) {
                         read.has_effect.store(*has_effect, Ordering::Relaxed);
                     }
                     return Ok(effects.len());
@@ -83,7 +87,7 @@ impl Batched {
                 // The next script ends before the first of them.
                 Ran::Failed(indexes) => {
                     for index in indexes {
-                        messages[index].has_failed_in_batch.store(true, Ordering::Relaxed);
+                        reads[index].has_failed_in_batch.store(true, Ordering::Relaxed);
                     }
                 }
             }
@@ -111,8 +115,7 @@ impl BatchHandler<MySqlInbox> for Batched {
 
     async fn handle(&self, db: &mut MySqlConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
         let Some(first) = messages.first() else { return Ok(Vec::new()) };
-        let read = Vec::from_iter(messages.iter().map_while(|it| converter::read(&self.0.mapping, it).ok()));
-        match self.apply(db, &read).await {
+        match self.apply(db, messages).await {
             Ok(0) => Ok(vec![self.0.handle(db, first).await?]),
             Ok(count) => Ok(vec![Handled::Applied; count]),
             Err(error) => Err(Failure::caused_by("the statements of a batch failed", error)),

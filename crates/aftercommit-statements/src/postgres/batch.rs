@@ -37,7 +37,8 @@ impl Batched {
             entry
                 .insert(self.0.to_run(route).map(|(_, _, it)| it.batch_code.clone()).collect::<Option<_>>()?);
         }
-        let encoded = block::encode(route, values)?;
+        let values = self.0.values(route, values, message).ok()?;
+        let encoded = block::encode(route, &values)?;
         Some((read, encoded))
     }
 }
