@@ -10,7 +10,7 @@ use super::*;
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 fn subscription(consumer: &str, topic: &str) -> Subscription {
-    Subscription::new(consumer, topic).unwrap()
+    Subscription::new(consumer, topic).unwrap().failures_at_broker()
 }
 
 #[test]

@@ -71,7 +71,7 @@ async fn session_timeout_that_the_broker_rejects_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retention_shorter_than_a_restart_is_refused_unless_accepted() {
     let topic = Topic::new("short", 1, &[("retention.ms", "5000")]).await;
-    let subscription = Subscription::new("tester", &topic.0).unwrap();
+    let subscription = Subscription::new("tester", &topic.0).unwrap().failures_at_broker();
     for accept in [false, true] {
         let broker = broker(config().with_accept_short_retention(accept)).await;
         broker.declare(&subscription).await.unwrap();

@@ -90,7 +90,7 @@ async fn concurrent_declarations_succeed() {
 #[tokio::test]
 async fn partition_count_mismatch_is_an_error_only_if_configured() {
     let topic = Topic::new("counted", 2, &[]).await;
-    let subscription = Subscription::new("tester", &topic.0).unwrap();
+    let subscription = Subscription::new("tester", &topic.0).unwrap().failures_at_broker();
     let error = broker(config().with_partitions(3).unwrap()).await.declare(&subscription).await.unwrap_err();
     let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
     assert!(place.contains(&topic.0) && reason.contains('2') && reason.contains('3'), "{error}");
@@ -192,7 +192,7 @@ async fn retention_beyond_the_inbox_and_the_offsets_is_reported() {
 async fn bindings_and_invalid_names_are_configuration_errors() {
     let broker = broker(config()).await;
     let routed = subscription("routed").with_binding("exchange", "key");
-    let named = Subscription::new("tester", "no such/name").unwrap();
+    let named = Subscription::new("tester", "no such/name").unwrap().failures_at_broker();
     for subscription in [routed, named] {
         assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Config(_))));
         assert!(matches!(broker.check(&subscription).await, Err(BrokerError::Config(_))));

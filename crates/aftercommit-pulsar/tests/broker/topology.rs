@@ -35,7 +35,8 @@ async fn declared_topology_has_no_findings_and_is_usable_immediately() {
 #[tokio::test]
 async fn subscription_starts_at_the_earliest_message_and_accepts_any_name() {
     let broker = broker(config()).await;
-    let subscription = Subscription::new("bil/ling é", format!("{}ö:+%# x", unique("named"))).unwrap();
+    let subscription =
+        Subscription::new("bil/ling é", format!("{}ö:+%# x", unique("named"))).unwrap().failures_at_broker();
     let to = Topic::named(subscription.source.clone(), None).await.to();
     send(&*broker.publisher().await.unwrap(), to, Message::new("before")).await.unwrap();
     broker.declare(&subscription).await.unwrap();
@@ -67,7 +68,7 @@ async fn concurrent_declarations_succeed() {
 async fn partition_count_mismatch_is_an_error_only_if_configured() {
     for existing in [None, Some(2)] {
         let topic = Topic::new("counted", existing).await;
-        let subscription = Subscription::new("tester", &topic.0).unwrap();
+        let subscription = Subscription::new("tester", &topic.0).unwrap().failures_at_broker();
         let error =
             broker(config().with_partitions(3).unwrap()).await.declare(&subscription).await.unwrap_err();
         let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
@@ -79,7 +80,8 @@ async fn partition_count_mismatch_is_an_error_only_if_configured() {
 
 #[tokio::test]
 async fn missing_namespace_is_a_topology_error() {
-    let subscription = Subscription::new("tester", format!("public/{}/orders", unique("no"))).unwrap();
+    let subscription =
+        Subscription::new("tester", format!("public/{}/orders", unique("no"))).unwrap().failures_at_broker();
     let broker = broker(config()).await;
     let error = broker.declare(&subscription).await.unwrap_err();
     let BrokerError::Topology { reason, .. } = &error else { panic!("{error:?}") };
@@ -117,7 +119,7 @@ async fn check_reports_missing_topology_without_creating_it() {
 async fn opening_a_missing_topic_or_subscription_is_a_topology_error() {
     let broker = broker(config()).await;
     let topic = Topic::new("unsubscribed", None).await;
-    let unsubscribed = Subscription::new("tester", &topic.0).unwrap();
+    let unsubscribed = Subscription::new("tester", &topic.0).unwrap().failures_at_broker();
     for (subscription, what) in
         [(&subscription("unopened"), "topic "), (&unsubscribed, "subscription tester")]
     {
@@ -197,7 +199,8 @@ async fn subscription_expiry_is_reported() {
     })
     .await;
     let broker = broker(config()).await;
-    let subscription = Subscription::new("tester", format!("{namespace}/orders")).unwrap();
+    let subscription =
+        Subscription::new("tester", format!("{namespace}/orders")).unwrap().failures_at_broker();
     broker.declare(&subscription).await.unwrap();
     let findings = broker.check(&subscription).await.unwrap();
     let [source, retry, dead] = &findings[..] else { panic!("{findings:?}") };
@@ -228,8 +231,9 @@ async fn consumers_of_another_subscription_type_are_reported() {
 async fn bindings_and_invalid_names_are_configuration_errors() {
     let broker = broker(config()).await;
     let routed = subscription("routed").with_binding("exchange", "key");
-    let named = Subscription::new("tester", "no such/name").unwrap();
-    let non_persistent = Subscription::new("tester", "non-persistent://public/default/x").unwrap();
+    let named = Subscription::new("tester", "no such/name").unwrap().failures_at_broker();
+    let non_persistent =
+        Subscription::new("tester", "non-persistent://public/default/x").unwrap().failures_at_broker();
     for subscription in [routed, named, non_persistent] {
         assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Config(_))));
         assert!(matches!(broker.check(&subscription).await, Err(BrokerError::Config(_))));
@@ -243,7 +247,7 @@ async fn partitioned_retry_topic_is_refused() {
     let topic = crate::support::Topic::new("retry", None).await;
     topic.operate(|operator, name| operator.create_topic(&format!("{name}.other.retry"), Some(2))).await;
     let (broker, subscription) =
-        (broker(topic.config()).await, Subscription::new("other", &topic.name).unwrap());
+        (broker(topic.config()).await, Subscription::new("other", &topic.name).unwrap().failures_at_broker());
     broker.declare(&subscription).await.unwrap();
     let found = broker.check(&subscription).await.unwrap();
     assert!(

@@ -206,8 +206,7 @@ mod tests {
     #[test]
     fn default_delivery_limit_is_refused_with_failures_in_the_database() {
         let config = Config::new("rocketmq://").unwrap();
-        let names =
-            Names::new(&config, &Subscription::new("c", "t").unwrap().failures_in_database()).unwrap();
+        let names = Names::new(&config, &Subscription::new("c", "t").unwrap().unordered()).unwrap();
         let route = Route { types: vec![NORMAL], brokers: Vec::new() };
         let group = Group { is_orderly: false, retries: DEFAULT_RETRIES };
         assert_eq!(check_group(&config, &names, &names.source, &route, &[group])[0].severity, Refuse);

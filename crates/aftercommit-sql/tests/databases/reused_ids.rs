@@ -35,7 +35,7 @@ fn event(id: &str, event_type: &str) -> Message {
 
 /// Its failures are in the database, and its dead letters block their keys.
 fn ordered() -> Subscription {
-    billing_orders().with_retry(RetryPolicy::new([]).unwrap()).ordered_by_key()
+    billing_orders().with_retry(RetryPolicy::new([]).unwrap()).failures_in_database().ordered_by_key()
 }
 
 /// Waits for these numbers of applied messages, duplicates and dead letters.
@@ -77,7 +77,7 @@ async fn claims_record_their_types<S: Store>(database: &Database<S>) {
 }
 
 async fn reused_id_is_a_dead_letter_in_every_mode<S: Store>(database: &Database<S>) {
-    let unordered = billing_orders().unordered().failures_in_database();
+    let unordered = billing_orders().failures_in_database();
     for (mode, subscription) in [
         (Mode::Single, unordered.clone().failures_at_broker()),
         (Mode::Batch, unordered.clone()),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_conformance::driver::bare;
 use aftercommit_core::driver::envelope::header;
 use aftercommit_core::{Broker as _, Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Outcome, Running, Sequenced, sequenced};
@@ -40,7 +41,7 @@ type Options = fn(Sequenced<AnyStore, Recorder>) -> Sequenced<AnyStore, Recorder
 
 async fn consumer<S: Store>(harness: &Harness<'_, S>, options: Options) -> Consumer<AnyStore> {
     let store = harness.any_store().await;
-    Consumer::new(store.clone(), options(sequenced(store, &billing(), harness.recorder.clone())))
+    bare(Consumer::new(store.clone(), options(sequenced(store, &billing(), harness.recorder.clone()))))
 }
 
 async fn expect_outcomes(running: &Running, applied: u64, duplicates: u64, dead_letters: u64) {
@@ -128,8 +129,8 @@ async fn expect_with_two_sources<S: Store>(
     options: Options,
     [applied, duplicates, dead_letters]: [u64; 3],
 ) {
-    let [orders, customers] =
-        ["orders", "customers"].map(|source| Subscription::new("billing", source).unwrap());
+    let [orders, customers] = ["orders", "customers"]
+        .map(|source| Subscription::new("billing", source).unwrap().failures_at_broker());
     let harness = Harness::new(database, orders.clone()).await;
     harness.broker.declare(&customers).await.unwrap();
     let both = [orders, customers];

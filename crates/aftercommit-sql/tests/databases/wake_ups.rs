@@ -62,7 +62,8 @@ impl<S: ProducerStore> LeaseHandler<S> for Forward<S> {
 
 async fn every_kind_of_handler_wakes_the_relay<S: ProducerStore + Clone>(database: &Database<S>) {
     let store = &database.store;
-    let harness = Harness::new(database, Subscription::new("billing", "requests").unwrap()).await;
+    let harness =
+        Harness::new(database, Subscription::new("billing", "requests").unwrap().failures_at_broker()).await;
     harness.broker.declare(&Subscription::topic("mail", "orders").unwrap()).await.unwrap();
     let relay = Relay::new(store.new_outbox()).poll_every(HOUR);
     let relay = relay.start(Arc::new(harness.broker.connect())).await.unwrap();

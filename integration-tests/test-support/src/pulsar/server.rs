@@ -68,7 +68,7 @@ fn warm_up(node: &Node) -> Result<(), BoxError> {
     }
     let round_trip = async {
         let broker = connect(config).await?;
-        let subscription = Subscription::new("warm", "warm")?;
+        let subscription = Subscription::new("warm", "warm")?.failures_at_broker();
         broker.declare(&subscription).await?;
         let message = Outgoing::new(Destination::new("warm"), Message::new("warm"));
         broker.publisher().await?.publish(message).await?;

@@ -15,11 +15,12 @@ fn unique() -> String {
 
 fn declare(url: &str, source: &str) {
     let subscription = Subscription::new("c", source).unwrap().with_retry(RetryPolicy::new([]).unwrap());
-    crate::service::declare(url, &subscription);
+    crate::service::declare(url, &subscription.failures_at_broker());
 }
 
 fn check(url: &str, source: &str, code: i32) -> Vec<String> {
-    findings(&["--broker", url, "--consumer", "c", "--source", source, "--no-retries"], code)
+    let consumer = ["--consumer", "c", "--source", source, "--failures", "broker", "--no-retries"];
+    findings(&[&["--broker", url], &consumer[..]].concat(), code)
 }
 
 #[test]

@@ -26,15 +26,17 @@ async fn shuffled_and_repeated_events_are_applied_once_in_order<S: SequenceStore
     let seed = RandomState::new().hash_one(0);
     // Enough retries for any order: each round applies at least one event.
     let policy = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;
-    let subscription = Subscription::new(CONSUMER, "events")?.with_retry(policy);
+    let subscription = Subscription::new(CONSUMER, "events")?.failures_at_broker().with_retry(policy);
     broker.declare(&subscription).await?;
     let ids = publish(&*broker, &subscription, seed).await?;
 
     let calls = Calls::default();
     let writer = Writer { sandbox: Arc::clone(&ctx.sandbox), calls: calls.clone() };
     let handler = sequenced(ctx.sandbox.store(3).await?, &subscription.consumer, writer).skip_behind();
-    let running =
-        Consumer::new(ctx.sandbox.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
+    let running = crate::driver::bare(Consumer::new(ctx.sandbox.store(6).await?, handler))
+        .max_batch(50)
+        .start(broker, subscription)
+        .await?;
     let all_claimed = async {
         while ctx.sandbox.claims().await?.len() < ids {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -44,8 +44,10 @@ async fn every_client_authenticates_with_renewed_tokens() {
         counter.fetch_add(1, Ordering::Relaxed);
         Ok(OAuthToken::new(jwt(SystemTime::now() + LIFETIME), LIFETIME))
     });
-    let (broker, subscription) =
-        (connect(renewing).await.unwrap(), Subscription::new("tester", "orders").unwrap());
+    let (broker, subscription) = (
+        connect(renewing).await.unwrap(),
+        Subscription::new("tester", "orders").unwrap().failures_at_broker(),
+    );
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
 
@@ -81,7 +83,7 @@ async fn every_client_authenticates_with_renewed_tokens() {
         file.path().display()
     );
     let broker = connect(with_long_timeouts(Config::new(&plain).unwrap())).await.unwrap();
-    broker.declare(&Subscription::new("tester", "refunds").unwrap()).await.unwrap();
+    broker.declare(&Subscription::new("tester", "refunds").unwrap().failures_at_broker()).await.unwrap();
 
     let expired = jwt(SystemTime::UNIX_EPOCH);
     let token = OAuthToken::new(&expired, Duration::from_secs(600));

@@ -103,7 +103,7 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
 async fn assert_no_auto_creation(node: &Node) {
     let config = config_at(&node.bootstrap());
     let broker = connect(config).await.unwrap();
-    let subscription = Subscription::new("tester", unique("auto")).unwrap();
+    let subscription = Subscription::new("tester", unique("auto")).unwrap().failures_at_broker();
     let publisher = broker.publisher().await.unwrap();
     for _ in 0..2 {
         let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;

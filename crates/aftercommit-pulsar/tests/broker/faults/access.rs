@@ -105,7 +105,7 @@ fn mock_admin_without_owners() -> String {
 async fn topic_without_an_owner_is_a_retryable_error() {
     let config = with_long_timeouts(Config::new(&test_servers::services::pulsar::url().unwrap()).unwrap());
     let broker = connect(config.with_admin(&mock_admin_without_owners()).unwrap()).await.unwrap();
-    let subscription = Subscription::new("c", "t").unwrap();
+    let subscription = Subscription::new("c", "t").unwrap().failures_at_broker();
     for error in [broker.source(&subscription).await.err(), broker.declare(&subscription).await.err()] {
         let error = error.expect("no broker should own the topic");
         assert!(error.is_retryable() && error.to_string().contains("find owner"), "{error:?}");

@@ -108,7 +108,7 @@ async fn assert_only_policies_are_hidden(broker: &dyn Broker, subscription: &Sub
 
 /// A consumer needs exactly the permissions that docs/reference/pulsar.md lists.
 async fn check_consumer_permissions(node: &Node, url: &str) {
-    let subscription = Subscription::new("tester", unique("roles")).unwrap();
+    let subscription = Subscription::new("tester", unique("roles")).unwrap().failures_at_broker();
     let admin = as_subject(node, url, "operator").await;
     admin.declare(&subscription).await.unwrap();
     let (source, dead) = (Destination::new(&subscription.source), admin.dead_letter(&subscription));
@@ -147,7 +147,12 @@ producer.flush()";
     let mut dead_letters = worker.dead_letters(&subscription).await.unwrap();
     assert_eq!(dead_letters.backlog().await.unwrap(), Backlog::Remaining);
     worker_source.close().await.unwrap();
-    assert_denied(&worker.declare(&Subscription::new("other", unique("roles")).unwrap()).await.unwrap_err());
+    assert_denied(
+        &worker
+            .declare(&Subscription::new("other", unique("roles")).unwrap().failures_at_broker())
+            .await
+            .unwrap_err(),
+    );
 
     let reading = as_subject(node, url, "reading").await;
     assert_only_policies_are_hidden(&*reading, &subscription).await;
@@ -162,7 +167,7 @@ producer.flush()";
 /// With failures in the database, `consume` on the source is enough.
 async fn check_read_only_consumer(node: &Node, url: &str) {
     for url in [url.to_owned(), format!("{url}&partitions=2")] {
-        let subscription = Subscription::new("tester", unique("read-only")).unwrap().failures_in_database();
+        let subscription = Subscription::new("tester", unique("read-only")).unwrap().unordered();
         let admin = as_subject(node, &url, "operator").await;
         admin.declare(&subscription).await.unwrap();
         let (operator, topic) = (node.operator(), subscription.source.clone());

@@ -225,7 +225,10 @@ fn finding_names_the_policy_to_change() {
 
 fn tier_findings_of(arguments: &Value, policy: &Value) -> Vec<Finding> {
     let retry = aftercommit_core::RetryPolicy::new([std::time::Duration::from_secs(30)]).unwrap();
-    let subscription = aftercommit_core::Subscription::new("billing", "orders").unwrap().with_retry(retry);
+    let subscription = aftercommit_core::Subscription::new("billing", "orders")
+        .unwrap()
+        .failures_at_broker()
+        .with_retry(retry);
     let tier = &crate::topology::tier::tiers(&subscription).unwrap()[0];
     tier_findings(&Queue::new(&tier.queue, &queue(arguments, policy)), tier, "orders")
 }

@@ -57,7 +57,7 @@ impl Setup {
         // A node that has just started or is starved of CPU may briefly report no brokers.
         until("a topic", TIMEOUT, || async {
             let (name, subscription) =
-                (name.clone(), Subscription::new(&*name, &*name).expect("valid names"));
+                (name.clone(), Subscription::new(&*name, &*name).expect("valid names").failures_at_broker());
             let make = move |operator: &Operator| match operator.ends(&name) {
                 Ok(_) => Ok(()),
                 Err(_) => operator.create_topic(&name, partitions, settings),
@@ -90,7 +90,10 @@ impl Setup {
 
     /// Some cases read a compacted topic.
     pub(crate) fn subscription(&self) -> Subscription {
-        Subscription::new(&*self.topic, &*self.topic).expect("valid names").allow_unsafe_setting("compaction")
+        Subscription::new(&*self.topic, &*self.topic)
+            .expect("valid names")
+            .failures_at_broker()
+            .allow_unsafe_setting("compaction")
     }
 
     fn group(&self) -> String {
