@@ -38,7 +38,6 @@ const QUICK_SEEDS: &[u64] = &[
     119,
     50,
     7,
-    19,
     11,
     65,
     68,
@@ -46,6 +45,7 @@ const QUICK_SEEDS: &[u64] = &[
     176,
     26,
     8,
+    815_202_387,
 ];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
