@@ -63,7 +63,9 @@ pub use consumer::shutdown::shutdown_signal;
 pub use dead_letters::DeadLetters;
 pub use deduplicator::{Deduplicator, DeduplicatorBuilder, OnceError};
 pub use error::ConsumerError;
-pub use function::{AnyResult, event_batch_fn, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn};
+pub use function::{
+    AnyResult, event_batch_fn, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
+};
 pub use handler::decode::{cloud_event_data, json};
 pub use handler::router::Router;
 pub use handler::sequence::{SequenceStore, Sequenced, sequenced};

@@ -99,6 +99,7 @@ impl State {
         for name in &queues {
             let empties = self.is(Broken::DeclareEmpties);
             let queue = self.queues.entry(name.clone()).or_default();
+            queue.is_ordered |= subscription.requires_order && *name == subscription.source;
             if empties {
                 queue.clear();
             }

@@ -220,8 +220,8 @@ impl Event {
         WARNING.call_once(|| {
             tracing::warn!(
                 destination = %inert(&self.destination), event_type = %inert(self.message.event_type.as_deref().unwrap_or_default()),
-                "an event was appended without a key; an ordered consumer runs all such events one at a time, and one dead letter \
-                 blocks them all. Give it a key with Event::with_aggregate_id or in_sequence. This is logged once"
+                "an event was appended without a key, so it is published and handled in no particular order; if its order matters, \
+                 give it a key with Event::with_aggregate_id. This is logged once"
             );
         });
     }

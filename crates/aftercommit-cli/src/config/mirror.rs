@@ -8,13 +8,23 @@ use aftercommit_mirror::{Mirror, parse_type};
 use super::environment::expand_name;
 use super::table::{Entry, flag};
 
-pub(super) const MIRROR_KEYS: [&str; 9] =
-    ["mirror", "exclude", "rename", "types", "placeholder", "merge", "exclude_tables", "allow_keyless", "connector_keeps_null"];
+pub(super) const MIRROR_KEYS: [&str; 9] = [
+    "mirror",
+    "exclude",
+    "rename",
+    "types",
+    "placeholder",
+    "merge",
+    "exclude_tables",
+    "allow_keyless",
+    "connector_keeps_null",
+];
 
 pub(super) type Keys<'a> = super::table::Keys<'a, { MIRROR_KEYS.len() }>;
 
 pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CommandError> {
-    let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables, allow_keyless, keeps_null] = keys
+    let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables, allow_keyless, keeps_null] =
+        keys
     else {
         let stray = keys.iter().flatten().next();
         return stray.map_or(Ok(None), |it| {

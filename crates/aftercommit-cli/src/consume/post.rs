@@ -89,7 +89,8 @@ impl Routes {
     /// The mapping's converter has set the message's type.
     fn endpoint(&self, message: &Message) -> Result<Option<&Endpoint>, Failure> {
         let version = message.schema_version.as_deref();
-        let route = self.mapping.route_of_version(message.event_type.as_deref(), version).map_err(Failure::poison)?;
+        let route =
+            self.mapping.route_of_version(message.event_type.as_deref(), version).map_err(Failure::poison)?;
         Ok(self.endpoints[route].as_ref())
     }
 }

@@ -80,7 +80,11 @@ impl Lane {
                     // The call may have lost the connection. If no new one can be opened, the database may have caused
                     // the failure, so no attempt is spent.
                     match self.connection.open().await {
-                        Ok(()) => plan.after_failure(group, job, failed),
+                        Ok(()) => {
+                            // The claim succeeded, so an earlier outage has ended.
+                            self.connection.stop_trying();
+                            plan.after_failure(group, job, failed);
+                        }
                         Err(error) => self.after_fault(&mut plan, group, error, false).await,
                     }
                 }

@@ -98,7 +98,8 @@ impl Lane {
                 }
                 // A verified callee may write the key to the inbox record, which is looked up by the message id.
                 let is_bare = has_bare_key || self.mode.is_verified();
-                let idempotency_key = if is_bare { key.id.clone() } else { idempotency_key(&key.consumer, &key.id) };
+                let idempotency_key =
+                    if is_bare { key.id.clone() } else { idempotency_key(&key.consumer, &key.id) };
                 let duration = self.context.settings.lease;
                 let grant = Grant { key, attempt, idempotency_key, duration, requested_at };
                 self.held = Some(hold(leasing, grant, job));

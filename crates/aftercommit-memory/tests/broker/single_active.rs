@@ -58,6 +58,19 @@ async fn released_messages_return_in_the_order_of_release() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn recreated_queue_keeps_its_ordered_mode() {
+    let broker = broker(Competing).await;
+    let ordered = subscription().failures_in_database().ordered();
+    let mut active = broker.source(&ordered).await.unwrap();
+    let mut standby = broker.source(&ordered).await.unwrap();
+    broker.delete_queue(&ordered.source);
+    broker.declare(&ordered).await.unwrap();
+    publish(&broker, ["a1", "a2"].map(order)).await;
+    receive(&mut standby, []).await;
+    let _unsettled = receive(&mut active, ["a1", "a2"]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn sources_of_an_ordered_subscription_do_not_compete() {
     let (broker, ordered) = (broker(Competing).await, subscription().failures_in_database().ordered());
     let mut active = broker.source(&ordered).await.unwrap();

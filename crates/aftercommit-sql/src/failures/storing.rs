@@ -285,8 +285,12 @@ pub(crate) async fn append(
         dialect.select_recorded(&scope.consumer, &ids),
     );
     let found = db.write(CALL, &sql, &[]).await?;
-    let handled: HashMap<_, _> =
-        found.iter().skip(1).filter_map(records::decode).map(|handled| (handled.id.clone(), handled)).collect();
+    let handled: HashMap<_, _> = found
+        .iter()
+        .skip(1)
+        .filter_map(records::decode)
+        .map(|handled| (handled.id.clone(), handled))
+        .collect();
     let is_duplicate = |record: &Record| {
         let handled = record.message_id.as_ref().and_then(|id| handled.get(id));
         handled.is_some_and(|handled| handled.matches(record.event_type.as_deref()))

@@ -75,8 +75,8 @@ pub(super) async fn record_waiting(db: &mut dyn Executor, keys: &[KeyId]) -> Res
     }
     let dialect = db.dialect();
     let wanted = dialect.rows(keys.iter().map(|key| (dialect.text)(&key.to_string())));
-    let [row, message, event_type] =
-        ["id", "message_id", "event_type"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
+    let [row, message, event_type] = ["id", "message_id", "event_type"]
+        .map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
     let find = format!(
         "WITH w (wanted) AS ({wanted}) SELECT {}, ({row}), ({message}), ({event_type}) FROM w",
         awaiting(dialect, "w.wanted")
@@ -95,7 +95,8 @@ pub(super) async fn record_all(
     key: KeyId,
 ) -> Result<(), StoreError> {
     let dialect = db.dialect();
-    let find = first_waiting(dialect, "id, message_id, event_type", &format!("'{key}'"), IN_ORDER, MAX_UNORDERED);
+    let find =
+        first_waiting(dialect, "id, message_id, event_type", &format!("'{key}'"), IN_ORDER, MAX_UNORDERED);
     let found = db.write(CALL, &find, &[]).await?;
     let later = found.iter().filter(|row| row.int(0) > Some(dead_letter));
     let mut sql = Vec::from_iter(later.map(|row| record(dialect, dead_letter, successor(row, 1))));

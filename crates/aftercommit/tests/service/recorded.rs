@@ -8,9 +8,7 @@ use aftercommit::core::driver::chain;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit::inbox::driver::RetentionStore as _;
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{
-    Broker as _, Consumer, Destination, KeyOrder, Message, Outgoing, Service, Subscription,
-};
+use aftercommit::{Broker as _, Consumer, Destination, KeyOrder, Message, Outgoing, Service, Subscription};
 
 use crate::fixture::{APPLIED, Fixture, STORED, eventually, handler, orders, while_running};
 
@@ -89,7 +87,12 @@ async fn one_error_lists_the_lines_of_every_consumer() {
     sqlx::query(age).execute(it.store.pool()).await.unwrap();
 
     let error = refusal(both(orders("mail"))).await;
-    for line in ["mail has kept its failures", "`.failures_at_broker()`", "stock has kept its inbox", "`.prune(false)`"] {
+    for line in [
+        "mail has kept its failures",
+        "`.failures_at_broker()`",
+        "stock has kept its inbox",
+        "`.prune(false)`",
+    ] {
         assert!(error.contains(line), "{line}: {error}");
     }
     assert!(!error.contains("mail has kept its inbox"), "{error}");

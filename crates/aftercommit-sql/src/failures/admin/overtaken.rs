@@ -64,10 +64,7 @@ impl History {
             has_blocked: items.first().is_some_and(is_blocking_attempt) && items.iter().all(keeps_blocking),
             predates_tracking: items.first().is_some_and(is_old_attempt)
                 && items.iter().all(|item| is_old_attempt(item) || item["action"] == FOLLOWED),
-            successors: items
-                .iter()
-                .filter_map(successor)
-                .collect(),
+            successors: items.iter().filter_map(successor).collect(),
             is_complete: items.first().is_some_and(is_tracked_attempt) && items.iter().all(is_tracked),
         }
     }

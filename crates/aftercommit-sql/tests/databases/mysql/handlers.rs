@@ -71,8 +71,7 @@ async fn nothing_commits_after_an_ignored_deadlock(sandbox: &Sandbox) {
         ("SET autocommit = 0", LOCK_SECOND_PARENT, Err(1213)),
         ("DO 0", "CALL ignores()", Ok(())),
     ] {
-        let mut session =
-            claimed(&store_with(sandbox.server(), setup, xa_transactions()), "1").await;
+        let mut session = claimed(&store_with(sandbox.server(), setup, xa_transactions()), "1").await;
         run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
         assert_eq!(deadlock(sandbox, session.connection(), statement).await, result);
         for statement in [
@@ -98,8 +97,7 @@ async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
     let sandbox = Sandbox::new(&test_servers::services::mariadb::url().unwrap()).await.unwrap();
     migrated(&sandbox).await;
     sandbox.execute("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
-    let store =
-        store_with(sandbox.server(), "SET innodb_snapshot_isolation = ON", xa_transactions());
+    let store = store_with(sandbox.server(), "SET innodb_snapshot_isolation = ON", xa_transactions());
     let mut session = claimed(&store, "1").await;
     run(session.connection(), "SELECT * FROM parents").await.unwrap();
     sandbox.execute("DELETE FROM {s}.parents; INSERT INTO {s}.parents VALUES (2)").await.unwrap();
