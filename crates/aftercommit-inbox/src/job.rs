@@ -91,6 +91,13 @@ impl Job {
         }
     }
 
+    /// Whether a record with one of its ids is of its own event type. One from before a converter was added has the producer's type.
+    pub(crate) fn has_type_of(&self, record: &InboxRecord) -> bool {
+        let unconverted = self.deliveries.first().and_then(|first| first.message.event_type.as_deref());
+        record.matches(self.message.event_type.as_deref())
+            || (unconverted.is_some() && record.matches(unconverted))
+    }
+
     /// The inbox record that its claim writes.
     pub(crate) fn record(&self) -> InboxRecord {
         InboxRecord::new(self.id.clone(), self.message.event_type.as_deref())

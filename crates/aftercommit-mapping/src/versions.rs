@@ -50,11 +50,11 @@ impl Versions {
         }
     }
 
-    /// Whether two tables of one event type would compete for a message.
+    /// Whether two tables of one event type would compete for a message, or neither says which versions it is for.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let are_both_any = *self == Self::Any && *other == Self::Any;
-        are_both_any || self.names().iter().any(|name| other.has(name))
+        let is_either_named = matches!(self, Self::Named(_)) || matches!(other, Self::Named(_));
+        !is_either_named || self.names().iter().any(|name| other.has(name))
     }
 
     /// The reason for the dead letter of a version that these do not include. `table` is the event type's name in the file.

@@ -73,7 +73,8 @@ pub(super) async fn prepare<S: Dialect>(
             let error = StoreError::new(fault, "failed to prepare a statement").with_source(error);
             return CommandError::new(error, Some(POOLER_ADVICE));
         }
-        let hint = if statement.uses_outbox() { "; `aftercommit migrate` creates the outbox" } else { "" };
+        let hint =
+            if statement.needs_migration() { "; `aftercommit migrate` creates the outbox" } else { "" };
         let mut reason = format!("the database refuses the statement: {}{hint}", describe(&error));
         if statement.event_ids.iter().any(|id| id.is_for_query) {
             reason = format!("{reason}; if it refuses only what was added to derive the event ids, {SET_ID}");

@@ -102,6 +102,12 @@ impl Statement {
         self.outbox.names_events
     }
 
+    /// Whether it names that table or the one of scheduled events, which a migration creates.
+    #[must_use]
+    pub const fn needs_migration(&self) -> bool {
+        self.outbox.names_events || self.outbox.names_scheduled
+    }
+
     /// Whether the table that it changes has the outbox's events or scheduled events, so that a rebuild can skip it.
     pub(crate) const fn changes_events(&self) -> bool {
         self.outbox.changes_table

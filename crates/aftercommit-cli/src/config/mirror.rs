@@ -82,6 +82,8 @@ pub(super) fn refuse_unused(keys: &[Option<Entry<'_>>]) -> Result<(), CommandErr
 
 #[cfg(test)]
 mod tests {
+    use aftercommit::KeyOrder;
+
     use crate::config::Config;
 
     fn parse(text: &str) -> Result<Config, String> {
@@ -101,8 +103,11 @@ mod tests {
         let sources = config
             .subscriptions
             .iter()
-            .map(|it| (it.requires_order, it.retry.dead_letters_block(), it.prefetch));
-        assert_eq!(Vec::from_iter(sources), [(true, true, Some(6000)), (false, false, Some(100))]);
+            .map(|it| (it.order(), it.allowed_settings.contains("compaction"), it.prefetch));
+        assert_eq!(
+            Vec::from_iter(sources),
+            [(KeyOrder::WithKeyless, true, Some(6000)), (KeyOrder::ByKey, false, Some(100))]
+        );
         assert!(
             !parse("source = 'a'\nmirror = 't'\nid = 'position'").unwrap().first().has_failures_at_broker()
         );
@@ -114,7 +119,7 @@ mod tests {
             ("key = '/id'", "key: a mirror does not use it"),
             ("id = '/source/lsn'", "id: a mirror does not use it"),
             ("on.t.sql = []", "on: a mirror does not use it"),
-            ("failures = 'broker'", "needs failures = \"database\""),
+            ("failures = 'broker'", "needs failures in the database"),
             ("blocking_keys = false", "always wait"),
             ("rename.a = ''", "not empty"),
             ("exclude_tables = ['']", "not empty"),

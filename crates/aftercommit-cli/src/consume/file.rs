@@ -120,14 +120,14 @@ pub(crate) async fn check(database: &Database, config: &Config) -> Result<Checke
         database.for_mirrors().check(mirror).await?;
     }
     let mut statements = config.mapping.routes.iter().flat_map(|route| &route.statements);
-    let may_create_outbox = config.migrate && statements.any(Statement::uses_outbox);
+    let may_create_outbox = config.migrate && statements.any(Statement::needs_migration);
     let lacks_outbox = may_create_outbox
         && with_store!(database, |store| store.check().await)
             .is_err_and(|error| error.fault() == Fault::Schema);
     let mut checked = Checked::default();
     for route in &config.mapping.routes {
         for statement in &route.statements {
-            if lacks_outbox && statement.uses_outbox() {
+            if lacks_outbox && statement.needs_migration() {
                 checked.skipped += 1;
             } else {
                 with_store!(database, |store| store.check_statement(route, statement)).await?;

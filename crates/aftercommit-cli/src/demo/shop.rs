@@ -79,8 +79,7 @@ async fn start(
         let subscription = Subscription::new(name, format!("{name}.orders"))?
             .with_binding("orders", "order.created")
             .with_retry(retry);
-        let subscription =
-            if has_stored_failures { subscription.unordered() } else { subscription.failures_at_broker() };
+        let subscription = if has_stored_failures { subscription } else { subscription.failures_at_broker() };
         broker.declare(&subscription).await?;
         let fixed = Arc::clone(&fixed);
         let handler = handler_fn(move |db, message| Box::pin(handle(name, db, message, Arc::clone(&fixed))));

@@ -54,9 +54,7 @@ impl Lane {
         let mut new = Vec::new();
         for (job, former) in jobs.into_iter().zip(&former) {
             // The record of another type is that of another message, as when the id has changed because they shared it.
-            let is_own = |record: &InboxRecord| {
-                former.contains(&record.id) && record.matches(job.message.event_type.as_deref())
-            };
+            let is_own = |record: &InboxRecord| former.contains(&record.id) && job.has_type_of(record);
             match recorded.as_ref().map(|records| records.iter().any(is_own)) {
                 Some(false) => new.push(job),
                 Some(true) => decided.push((job, Verdict::Duplicate)),

@@ -90,15 +90,14 @@ fn has_type_to_check(job: &Job, handler: &AnyHandler) -> bool {
 
 /// Returns `None` if the job is a duplicate of the record of its id.
 fn failure(job: &Job, record: &InboxRecord) -> Option<Failed> {
-    let event_type = job.message.event_type.as_deref();
-    if record.matches(event_type) {
+    if job.has_type_of(record) {
         return None;
     }
     let error = format!(
         "the id {:?} belongs to a handled message of type {:?}, but this message has the type {:?}; {FIX}",
         job.id.as_str(),
         record.event_type.as_deref()?,
-        stored_type(event_type?),
+        stored_type(job.message.event_type.as_deref()?),
     );
     let returned = Some(Box::new(Failure::invariant(error.clone()).with_source(ReusedId)));
     Some(Failed { is_final: true, returned, ..Failed::new(FailureClass::Invariant, error) })

@@ -72,7 +72,8 @@ async fn recreated_queue_keeps_its_ordered_mode() {
 
 #[tokio::test(start_paused = true)]
 async fn sources_of_an_ordered_subscription_do_not_compete() {
-    let (broker, ordered) = (broker(Competing).await, subscription().failures_in_database().ordered());
+    let broker = broker(Competing).await;
+    let ordered = subscription().failures_in_database().ordered();
     let mut active = broker.source(&ordered).await.unwrap();
     let mut standby = broker.source(&ordered).await.unwrap();
     publish(&broker, ["a1", "a2"].map(order)).await;

@@ -37,7 +37,8 @@ async fn held_claims_and_leases_fail_early<S: Store>(db: &Database<S>) {
     assert_eq!(timeout(BRIEF, session.record_start(&consumer, &held.id)).await.unwrap().unwrap(), 1);
 
     assert_eq!(session.begin_and_claim(&consumer, &[&free.id]).await.unwrap(), [true]);
-    let (ids, mut next) = ([&free.id], || Some(held.id.clone().into()));
+    let ids = [&free.id];
+    let mut next = || Some(held.id.clone().into());
     assert!(!timeout(BRIEF, session.commit_and_claim(&consumer, &ids, &mut next)).await.unwrap().unwrap());
     holder.rollback().await.unwrap();
     assert_eq!(session.begin_and_claim(&consumer, &[&free.id, &held.id]).await.unwrap(), [false, true]);

@@ -265,7 +265,8 @@ async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &
 
 async fn bulk_run_obeys_its_limit_rate_and_stop_request<S: Store>(database: &Database<S>) {
     fill(database, (0..9).map(|n| message("a", n))).await;
-    let (all, slow) = (Query::default(), forced_replay().rate(NonZeroU32::new(10).unwrap()));
+    let all = Query::default();
+    let slow = forced_replay().rate(NonZeroU32::new(10).unwrap());
     assert_eq!(run(database, &all, Bulk::discard().dry_run(true)).await.discarded, 9);
     let began = Instant::now();
     let limited = run(database, &Query::new(DeadLetterFilter::new().limit(3)), slow.clone()).await;

@@ -333,7 +333,7 @@ async fn unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed(
     let handler = on_lease(move |lease| {
         let application = application.clone();
         async move {
-            let id = lease.idempotency_key();
+            let id = lease.message_id().as_str();
             if id.starts_with("bad") {
                 return Err(Failure::transient("500"));
             }

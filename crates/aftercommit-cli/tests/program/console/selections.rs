@@ -55,7 +55,8 @@ fn only_selected_dead_letters_change_and_in_their_original_order(database: Optio
 
     job.rows("INSERT INTO accounts VALUES ('new')");
     let replay = format!("failure-action?action=replay&{}", checking(&list, &[0, 1, 4]));
-    console.confirm(&replay, &console.confirmation(&replay, "1 of the 3 selected rows"), "2 of 2 changed");
+    let form = console.confirmation(&replay, "1 of the 3 selected rows");
+    console.confirm(&replay, &format!("{form}&force_overtaken=true"), "2 of 2 changed");
     job.until_rows("inbox_failures", 1);
     // A table without a key or a deleted row is read in insertion order.
     assert_eq!(job.rows("SELECT id FROM entries"), ["a1", "a5"]);

@@ -44,10 +44,8 @@ async fn every_client_authenticates_with_renewed_tokens() {
         counter.fetch_add(1, Ordering::Relaxed);
         Ok(OAuthToken::new(jwt(SystemTime::now() + LIFETIME), LIFETIME))
     });
-    let (broker, subscription) = (
-        connect(renewing).await.unwrap(),
-        Subscription::new("tester", "orders").unwrap().failures_at_broker(),
-    );
+    let broker = connect(renewing).await.unwrap();
+    let subscription = Subscription::new("tester", "orders").unwrap().failures_at_broker();
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
 

@@ -108,10 +108,8 @@ async fn consume<S: InboxStore<Connection: Statements>>(
                 Ok(Handled::Applied)
             })
         });
-        let (broker, mut subscription) = (
-            connect_with_defaults(url).await?,
-            Subscription::new(CONSUMER, source)?.unordered().failures_at_broker(),
-        );
+        let broker = connect_with_defaults(url).await?;
+        let mut subscription = Subscription::new(CONSUMER, source)?.unordered().failures_at_broker();
         let retry = RetryPolicy::new([Duration::from_secs(1); 25])?;
         subscription = if stores_failures {
             subscription.failures_in_database().with_retry(retry.blocking_keys())

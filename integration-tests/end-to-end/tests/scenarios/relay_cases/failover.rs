@@ -129,7 +129,8 @@ async fn each_surviving_order_gets_one_parcel_and_no_other_gets_any() {
         relay.until(async {}).await.unwrap();
     }
     wait_for(&standby, "NOT EXISTS (SELECT id FROM orders EXCEPT SELECT order_id FROM parcels)").await;
-    let (broker, queue) = (connect().await, Subscription::new("shipping", &name).unwrap().unordered());
+    let broker = connect().await;
+    let queue = Subscription::new("shipping", &name).unwrap().unordered();
     let is_empty = async || match broker.lag(&queue).await {
         Ok(Some(0)) => Ok(()),
         lag => Err(format!("{lag:?}")),

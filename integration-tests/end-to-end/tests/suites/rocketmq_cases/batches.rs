@@ -57,10 +57,8 @@ impl Batches {
         Metrics::install();
         let url = format!("{}&invisible_time=10000{query}", Product::RocketMq.url(""));
         let name = format!("members-{}", unique_suffix());
-        let (broker, subscription) = (
-            products::connect(&url).await?,
-            change(Subscription::new(&name, &name)?.unordered().failures_at_broker()),
-        );
+        let broker = products::connect(&url).await?;
+        let subscription = change(Subscription::new(&name, &name)?.unordered().failures_at_broker());
         broker.declare(&subscription).await?;
         Ok(Self {
             url,
