@@ -329,7 +329,7 @@ pub(crate) struct ReplayArgs {
     #[arg(long, conflicts_with = "force")]
     pub(crate) discard_handled: bool,
     /// Also replay the dead letters of which a newer message with the same key was, or may have been, applied. That can overwrite
-    /// newer data. At a broker, every dead letter with a key needs it
+    /// newer data. At a broker, every dead letter needs it, except a keyless one that ran concurrently
     #[arg(long, conflicts_with = "skip_overtaken")]
     force_overtaken: bool,
     /// As --force-overtaken, and without checking the inbox. A message whose inbox record was pruned may be handled twice

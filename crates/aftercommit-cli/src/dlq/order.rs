@@ -18,7 +18,7 @@ impl Order {
     pub(super) fn count_replayed(&mut self, letter: &DeadLetter) -> Option<bool> {
         let objection = match &self.rows {
             Some(rows) => letter.position.as_ref().and_then(|row| rows.get(&row.parse().ok()?).copied()),
-            None => letter.has_key().then_some(Objection::MaybeOvertaken),
+            None => letter.ordering_key.is_some().then_some(Objection::MaybeOvertaken),
         };
         let Some(objection) = objection else { return Some(false) };
         self.count(objection);

@@ -168,7 +168,7 @@ fn stored_dead_letters(site: &mut Site) {
 
 fn dead_letters_at_the_broker(site: &mut Site) {
     site.consume(AT_BROKER).publish("new", 1).fires("dead_letters_at_broker", "1 dead letter");
-    site.sql(OPEN_ACCOUNT).run("dlq replay --config FILE --all").expect(0);
+    site.sql(OPEN_ACCOUNT).run("dlq replay --config FILE --all --force-overtaken").expect(0);
     site.until_rows("entries", 1).sql("UPDATE inbox_activity SET minute = minute - 10").clears();
 }
 

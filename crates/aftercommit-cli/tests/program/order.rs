@@ -144,6 +144,33 @@ fn replay_does_not_overtake_a_kept_dead_letter_with_or_without_a_key() {
 }
 
 #[test]
+fn replay_keeps_a_keyless_dead_letter_that_a_later_message_has_overtaken() {
+    let schema = "CREATE TABLE cities (name text); INSERT INTO cities VALUES ('Oslo'); \
+        CREATE TABLE address (city text); INSERT INTO address VALUES ('')";
+    let config = "id = '/city'\nretry = []\n[on.'*']\nrequire_row = true\nparams.city.text = '/city'\n\
+        sql = 'UPDATE address SET city = :city WHERE :city IN (SELECT name FROM cities)'";
+    let job = Job::new(None, schema, config);
+    job.publish(["Amsterdam", "Oslo", "Paris"].map(|city| format!(r#"{{"city":"{city}"}}"#)), &[]);
+    let consumer = job.start(&[]);
+    job.until_rows("inbox_failures WHERE state = 'dead'", 2);
+    job.rows("INSERT INTO cities VALUES ('Amsterdam'), ('Paris')");
+
+    job.run("dlq replay --id Amsterdam")
+        .expect_prints(1, &["a newer message of its key was applied", "replayed 0, left 1"]);
+    // The dead letter did not block, so a successor without a record may have been handled and pruned.
+    job.rows("DELETE FROM inbox_messages WHERE message_id = 'Oslo'");
+    job.run("dlq replay --id Amsterdam").expect_prints(1, &["may have been applied", "replayed 0, left 1"]);
+    assert_eq!(job.rows("SELECT city FROM address"), ["Oslo"]);
+
+    // Nothing was handled after this one.
+    job.run("dlq replay --id Paris").expect(0);
+    job.until_rows("address WHERE city = 'Paris'", 1);
+    job.run("dlq replay --id Amsterdam --force-overtaken").expect(0);
+    job.until_rows("address WHERE city = 'Amsterdam'", 1);
+    consumer.stop();
+}
+
+#[test]
 fn retry_is_overtaken_without_blocking_keys() {
     let (job, mut consumer) = with_a_failing_account(None, "blocking_keys = false");
     assert!(consumer.log().contains("later messages overtake a retry"));

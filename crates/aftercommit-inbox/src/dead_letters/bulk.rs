@@ -80,7 +80,8 @@ impl Bulk {
     }
 
     /// Also replays the dead letters that a newer message of their key has or may have overtaken, which can **overwrite newer data**.
-    /// A broker has no record of newer messages, so there that is every dead letter with a key. Default: `false`.
+    /// A broker has no record of newer messages, so there that is every dead letter with an
+    /// [ordering key](DeadLetter::ordering_key). Default: `false`.
     #[must_use]
     pub const fn force_overtaken(mut self, is_forced: bool) -> Self {
         self.forces_overtaken = is_forced;
@@ -257,7 +258,7 @@ impl Run<'_> {
         };
         let plan = batch.iter().zip(objections).map(|(Seen { letter: dead_letter, message }, objection)| {
             let fingerprint = fingerprint(dead_letter, message);
-            let may_be_overtaken = self.bulk.checks_order() && dead_letter.has_key();
+            let may_be_overtaken = self.bulk.checks_order() && dead_letter.ordering_key.is_some();
             let objection = self.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
             let objection = objection.or(may_be_overtaken.then_some(Objection::MaybeOvertaken));
             let outcome = self.bulk.decide(objection, dead_letter.ordering_key.clone(), &mut self.blocked);

@@ -1,6 +1,5 @@
 use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, header, ordering_key, readable};
 use aftercommit_core::driver::identity::position;
-use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_core::driver::origin;
 use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin};
 use time::OffsetDateTime;
@@ -80,12 +79,6 @@ impl DeadLetter {
             position: message.origin.position.clone(),
             size: message.body.as_ref().map(|body| body.len()),
         }
-    }
-
-    /// Whether its message has a key, its own or a derived one. Only then can a newer message overtake it.
-    #[must_use]
-    pub fn has_key(&self) -> bool {
-        self.ordering_key.as_deref().is_some_and(|key| keyless_partition(key).is_none())
     }
 }
 

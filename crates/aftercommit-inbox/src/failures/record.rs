@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::driver::key_rule::KeyRule;
+use aftercommit_core::driver::key_rule::{KEYLESS, KeyRule};
 use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscription};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -41,6 +41,19 @@ impl Scope {
             dead_letters_block: subscription.retry.dead_letters_block(),
             key_rule: None,
         }
+    }
+
+    /// Whether some keys continue after a dead letter.
+    #[must_use]
+    pub fn passes_dead_letters(&self) -> bool {
+        !self.dead_letters_block || self.key_rule.as_deref().is_some_and(KeyRule::passes_keyless_dead_letters)
+    }
+
+    /// Whether a dead letter blocks this ordering key even if it is not provisional.
+    #[must_use]
+    pub fn dead_letter_blocks(&self, ordering_key: Option<&[u8]>) -> bool {
+        let is_keyless = ordering_key.is_some_and(|key| key.starts_with(KEYLESS.as_bytes()));
+        if is_keyless { !self.passes_dead_letters() } else { self.dead_letters_block }
     }
 
     /// Returns the id of a message key.

@@ -86,7 +86,7 @@ impl Review<'_> {
     /// An instance that has their route also checks the keys, but the change of the key may have been rolled back by then.
     async fn check_keys(&mut self, routes: &[Trigger]) -> Result<(), StoreError> {
         let scope = &self.storage.scope;
-        let has_work = !routes.is_empty() && scope.blocks_keys && !scope.dead_letters_block;
+        let has_work = !routes.is_empty() && scope.blocks_keys && scope.passes_dead_letters();
         while has_work && !self.context.stop.is_cancelled() {
             let rows =
                 self.storage.store.pending_replays(scope, routes, self.next_key_check, BATCH_ROWS).await?;

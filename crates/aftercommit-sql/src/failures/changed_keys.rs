@@ -286,7 +286,8 @@ pub(super) async fn untracked<D: BlockingRows + ?Sized>(
     let mut changed = Vec::new();
     for batch in rows.chunks(rows_per_load(rows.iter().map(|row| row.size))) {
         let ids = Vec::from_iter(batch.iter().map(|row| row.id));
-        let loaded = db.load(&ids, rule.reads_bodies()).await?;
+        let mut loaded = db.load(&ids, rule.reads_bodies()).await?;
+        loaded.retain(|row| !scope.dead_letter_blocks(row.ordering_key.as_deref()));
         let derived = derive(scope, rule, loaded).await?;
         changed.extend(derived.iter().filter(|it| it.current_key != Some(it.stored_key)).map(|it| it.id));
     }

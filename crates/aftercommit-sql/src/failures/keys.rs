@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::driver::key_rule::{KEYLESS, KeyRule};
+use aftercommit_core::driver::key_rule::KEYLESS;
 use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use time::OffsetDateTime;
 
@@ -113,14 +113,9 @@ pub(super) fn first_blocking(dialect: &Dialect, key: &str) -> String {
     format!("(SELECT min(id + 0) FROM {{failures}} {index} WHERE blocks_key = true AND key_id = {key})")
 }
 
-/// Whether some keys continue after a dead letter.
-pub(super) fn passes_dead_letters(scope: &Scope) -> bool {
-    !scope.dead_letters_block || scope.key_rule.as_deref().is_some_and(KeyRule::passes_keyless_dead_letters)
-}
-
 /// The id of the dead letter that blocks a key, if any.
 pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope, key: &str) -> String {
-    if !passes_dead_letters(scope) {
+    if !scope.passes_dead_letters() {
         first_dead(dialect, key)
     } else if scope.dead_letters_block {
         // One row shows the kind of key, so a long list of keyless dead letters is not read.

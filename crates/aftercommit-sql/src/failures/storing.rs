@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::keys::{blocking_dead_letter, has_waiting, key_ids, passes_dead_letters, reschedule};
+use super::keys::{blocking_dead_letter, has_waiting, key_ids, reschedule};
 use super::{auto_replays, envelope, successors, triggers};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 use crate::records;
@@ -158,16 +158,17 @@ pub(crate) async fn store(
     let is_provisional_with_key = triggers::is_provisional_with_key(record, transition);
     columns.set("blocks_key", is_provisional_with_key && scope.blocks_keys);
     let is_tracked = scope.blocks_keys && gap.is_none();
+    let is_blocking = scope.dead_letter_blocks(record.ordering_key.as_deref());
     if let Some(attempt) = &transition.attempt {
         let is_provisional = transition.trigger == Some(Trigger::Traffic);
-        columns.attempt(dialect, attempt, is_tracked, scope.dead_letters_block, is_provisional);
+        columns.attempt(dialect, attempt, is_tracked, is_blocking, is_provisional);
     } else if let Some(error) = &transition.error {
         columns.set("first_failed_at", dialect.clock.now);
         columns.set("last_failed_at", dialect.clock.now);
         columns.error(FailureClass::Transient, error);
         if is_tracked {
             // An operator may dead-letter it before it spends an attempt.
-            let start = successors::start_of_tracking(scope.dead_letters_block);
+            let start = successors::start_of_tracking(is_blocking);
             columns.bind("history", Value::text(start + "\n"));
         }
     }
@@ -253,7 +254,7 @@ pub(crate) async fn blocked(
     }
     let wanted = db.dialect().rows(keys.iter().map(|key| (db.dialect().text)(&key.to_string())));
     let mut needs_append = is_blocked(db.dialect(), scope, "w.wanted");
-    if passes_dead_letters(scope) {
+    if scope.passes_dead_letters() {
         needs_append += &format!(" OR {} IS NOT NULL", successors::awaiting(db.dialect(), "w.wanted"));
     }
     let sql = format!("WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {needs_append}");

@@ -23,12 +23,12 @@ pub(super) const FOLLOWED: &str = "followed";
 /// A failed attempt's field that is true if its instance records successors.
 pub(super) const IS_TRACKED: &str = "tracked";
 
-/// A failed attempt's field that is true if dead letters block their keys, so that no successor can run first.
+/// A failed attempt's field that is true if the row blocks its key as a dead letter, so that no successor can run first.
 pub(super) const IS_BLOCKING: &str = "blocking";
 
 /// Begins the history of a message whose first failure spent no attempt. It has only the fields above, and operators do not see it.
-pub(super) fn start_of_tracking(dead_letters_block: bool) -> String {
-    serde_json::json!({ IS_TRACKED: true, IS_BLOCKING: dead_letters_block }).to_string()
+pub(super) fn start_of_tracking(is_blocking: bool) -> String {
+    serde_json::json!({ IS_TRACKED: true, IS_BLOCKING: is_blocking }).to_string()
 }
 
 /// Whether a row has no successor. Quotes are escaped inside a JSON string, so no error can match.

@@ -33,9 +33,9 @@ pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<(State, u32)>
     row.stamp.first_unfinished.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
 }
 
-/// Whether a row is a dead letter that does not block its key.
+/// Whether a row is a dead letter that may not block its key. [`Scope::dead_letter_blocks`] then decides by the key.
 pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
-    let blocks = scope.dead_letters_block || (scope.blocks_keys && row.stamp.blocks_key);
+    let blocks = !scope.passes_dead_letters() || (scope.blocks_keys && row.stamp.blocks_key);
     row.state == State::Dead && !blocks
 }
 

@@ -1,7 +1,6 @@
 //! Records the message that follows a dead letter, and finds the dead letters that it has overtaken.
 
 use aftercommit_core::MessageId;
-use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_inbox::driver::dead_letters::{HistoryItem, Objection};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Trigger};
 use aftercommit_inbox::driver::store::InboxRecord;
@@ -61,7 +60,7 @@ fn is_complete(row: &FailureRow) -> bool {
 
 /// What this dead letter's successor, or that of a later one of its key, shows.
 pub(super) fn objection(db: &Engine, row: &FailureRow) -> Option<Objection> {
-    row.ordering_key.as_deref().filter(|key| keyless_partition(key).is_none())?;
+    row.ordering_key.as_ref()?;
     let dead =
         Vec::from_iter(table::rows_of(db, row.key_id).filter(|it| !it.is_waiting() && it.id >= row.id));
     let is_applied = |item: &HistoryItem| {

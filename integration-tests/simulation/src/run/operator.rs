@@ -48,11 +48,12 @@ pub(super) async fn replay(world: &World) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// An ordered consumer's dead letters must replay without being forced, unless a deployment has changed their ordering key.
+/// An ordered consumer's dead letters must replay without being forced, unless a deployment has changed their ordering key, or
+/// later messages without a key pass them.
 fn may_be_overtaken(scenario: &Scenario) -> bool {
     let changes_key =
         scenario.faults.iter().any(|it| it.settings.derives_key != scenario.settings.derives_key);
-    scenario.settings.order == Order::None || changes_key
+    matches!(scenario.settings.order, Order::None | Order::KeysAndKeylessRetries) || changes_key
 }
 
 /// Returns the messages that were kept because of a pruned record.

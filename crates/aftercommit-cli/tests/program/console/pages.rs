@@ -217,11 +217,11 @@ fn audit_log_records_every_cli_change_except_dry_runs() {
     );
     let at_broker = "--broker sqlqueue:queue.db --consumer c --source s --wait 50ms";
     for line in [
-        &format!("dlq replay --id a1 {at_broker}"),
+        &format!("dlq replay --id a1 --force-overtaken {at_broker}"),
         &format!("dlq discard --id a2 {at_broker}"),
         &format!("dlq import {at_broker}"),
-        "dlq replay --all --dry-run",
-        "dlq replay --id a3",
+        "dlq replay --all --force-overtaken --dry-run",
+        "dlq replay --id a3 --force-overtaken",
         "dlq discard --all",
         "outbox retry --id e1",
         "outbox discard --all --dry-run",

@@ -133,7 +133,7 @@ fn database_without_the_optional_tables_gets_them(database: Option<String>) {
     let mut ledger = sample.consume("ledger.toml");
     let relay = sample.start("relay");
     sample.until_digits(&mut ledger, &["a", "c"], &["123", "0"]);
-    sample.replay("ledger.toml");
+    sample.force_replay("ledger.toml");
     sample.until_digits(&mut ledger, &["a", "c"], &["123", "1"]);
     relay.stop();
     let log = ledger.stop();

@@ -143,6 +143,13 @@ impl Sample {
         self.run(&format!("dlq replay --config {config} --all --retention {RETENTION} --wait 50ms"));
     }
 
+    /// Replays dead letters that may be overtaken, such as those with a key at the broker.
+    pub(super) fn force_replay(&self, config: &str) {
+        self.run(&format!(
+            "dlq replay --config {config} --all --force-overtaken --retention {RETENTION} --wait 50ms"
+        ));
+    }
+
     pub(super) fn read(&self, file: &str) -> String {
         self.home.read(file)
     }

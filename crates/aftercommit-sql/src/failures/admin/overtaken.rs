@@ -1,11 +1,10 @@
 //! Finds the dead letters that a newer message of their key has overtaken, from their [successors](crate::failures::successors).
 //!
-//! A dead letter is overtaken if its successor, or that of a later dead letter of its key, has an inbox record. A message without a key
-//! has no order, even where such messages run one at a time.
+//! A dead letter is overtaken if its successor, or that of a later dead letter of its key, has an inbox record. A message without an
+//! ordering key has no order. Keyless messages that run one at a time share such a key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::dead_letters::Query;
 use aftercommit_inbox::driver::dead_letters::{Objection, Span};
@@ -82,7 +81,7 @@ pub(super) async fn find(
     loop {
         let batch = admin.scan_columns("id, key_id, message_key", query, span, limit.min(BATCH_ROWS)).await?;
         let Some(last) = batch.last().and_then(|row| row.int(0)) else { return Ok(found) };
-        let has_key = |row: &&Row| row.bytes(2).is_some_and(|key| keyless_partition(&key).is_none());
+        let has_key = |row: &&Row| row.bytes(2).is_some();
         let keyed: Vec<_> = batch.iter().filter(has_key).filter_map(id_and_key).collect();
         let new =
             BTreeSet::from_iter(keyed.iter().map(|(_, key)| *key).filter(|key| !keys.contains_key(key)));
