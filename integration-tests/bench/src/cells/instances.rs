@@ -1,4 +1,4 @@
-//! Four consumers with default settings that share a queue and a remote database, against one.
+//! Four unordered consumers that share a queue and a remote database, against one.
 //!
 //! The instances share a process, each with its own pool and broker connection, and handle 750 messages each. Kafka has 12
 //! partitions, and the queue is filled once the members have equal shares. Handlers wait until it is full.
@@ -22,7 +22,7 @@ use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
 
-const TITLE: &str = "4 instances ÷ one, default settings, 10 ms away";
+const TITLE: &str = "4 instances ÷ one, unordered, 10 ms away";
 /// Divisible by the number of instances.
 const PARTITIONS: usize = 12;
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -37,7 +37,7 @@ pub(crate) enum Cell {
     Batch,
     /// `max_batch(50)` ÷ hand-written batches of 50
     BatchLoop,
-    /// Four instances with default settings ÷ one, with the database 10 ms away
+    /// Four unordered instances ÷ one, with the database 10 ms away
     InstancesFar,
     /// Other partitions beside one slow key ÷ without it, on Kafka
     SlowKey,

@@ -4,8 +4,7 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use lapin::options::{
-    BasicConsumeOptions, BasicGetOptions, BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions,
-    QueueDeleteOptions,
+    BasicConsumeOptions, BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions,
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
@@ -31,10 +30,16 @@ impl Durable {
         Ok(Self { name: name.to_owned(), queue_type: target.queue_type.clone(), connection, channel })
     }
 
-    async fn consumers(&self) -> Result<u32> {
+    async fn counts(&self) -> Result<lapin::Queue> {
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let queue = self.channel.queue_declare(self.name.as_str().into(), passive, FieldTable::default());
-        Ok(queue.await?.consumer_count())
+        Ok(queue.await?)
+    }
+
+    async fn consume(&self) -> Result<lapin::Consumer> {
+        let options = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
+        let queue = self.name.as_str().into();
+        Ok(self.channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?)
     }
 }
 
@@ -69,30 +74,28 @@ impl Queue for Durable {
     /// flight at that moment, so up to one prefetch of messages may remain, each marked as redelivered.
     async fn check_closed(&self, prefetch: u16) -> Result<AckStats> {
         let deadline = Instant::now() + Duration::from_secs(10);
-        while self.consumers().await? > 0 {
+        while self.counts().await?.consumer_count() > 0 {
             if Instant::now() > deadline {
                 return Err(Error::new("timed out waiting for the consumer to disconnect"));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let mut lost = 0;
-        let get = || self.channel.basic_get(self.name.as_str().into(), BasicGetOptions { no_ack: true });
-        while let Some(message) = get().await? {
-            if !message.delivery.redelivered {
-                return Err(Error::new("a message was never delivered"));
-            }
-            lost += 1;
-        }
+        let lost = self.counts().await?.message_count();
         if lost > u32::from(prefetch) {
             return Err(Error::new(format!("{lost} messages are still in the queue")));
+        }
+        // A quorum queue with a single active consumer refuses `basic.get`.
+        let mut remaining = self.consume().await?.take(lost as usize);
+        while let Some(message) = remaining.next().await {
+            if !message?.redelivered {
+                return Err(Error::new("a message was never delivered"));
+            }
         }
         Ok(AckStats { lost, offset_commits: None })
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {
-        let options = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
-        let queue = self.name.as_str().into();
-        let consumer = self.channel.basic_consume(queue, "".into(), options, FieldTable::default()).await?;
+        let consumer = self.consume().await?;
         let id = |message: lapin::message::Delivery| {
             message.properties.message_id().as_ref().map(ToString::to_string).unwrap_or_default()
         };

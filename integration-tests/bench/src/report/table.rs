@@ -23,7 +23,7 @@ const SHOWN: [(&str, &str); 25] = [
     ("ordered", "Ordered `consume` ÷ plain, 2 ms away"),
     ("ordered-mysql", "The same, on MySQL"),
     ("mirror-mysql", "Mirror on MySQL ÷ plain, 2 ms away"),
-    ("instances-far-4", "Four instances ÷ one, 10 ms away"),
+    ("instances-far-4", "Four unordered instances ÷ one, 10 ms away"),
     ("handlers", "Lease mode with a write at completion ÷ ideal"),
     ("handlers-no-write", "Lease mode without a write ÷ ideal"),
     ("post-at-least-once", "HTTP delivery, at least once ÷ plain-post"),

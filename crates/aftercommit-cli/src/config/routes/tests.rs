@@ -39,7 +39,8 @@ fn unknown_version_names_the_line_to_add() {
 
 #[test]
 fn each_version_may_have_its_own_table() {
-    let tables = "[[on.paid]]\nsql = []\n[[on.paid]]\nsql = 'SELECT 1'\nversion = 1\n[[on.paid]]\nsql = 'SELECT 2'\n";
+    let tables =
+        "[[on.paid]]\nsql = []\n[[on.paid]]\nsql = 'SELECT 1'\nversion = 1\n[[on.paid]]\nsql = 'SELECT 2'\n";
     let by_version = mapping(&format!("{tables}version = 2")).unwrap();
     let routes = ["1", "2", "3"].map(|version| by_version.route_of_version(Some("paid"), Some(version)));
     assert_eq!(routes, [Ok(1), Ok(2), Ok(0)]);
