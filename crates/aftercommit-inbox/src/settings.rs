@@ -43,6 +43,8 @@ pub(crate) struct Settings {
     pub(crate) rebuild_obstacle: Option<String>,
     pub(crate) hooks: Hooks,
     pub(crate) ordered_keyless: bool,
+    /// Whether that is a choice even if it is `false`, as in a config file.
+    pub(crate) states_keyless_order: bool,
     /// Set if only an ordered subscription has enabled that, whose application probably expects keys.
     pub(crate) keyless_warning: Option<Arc<Once>>,
     pub(crate) lease: Duration,
@@ -85,6 +87,7 @@ impl Default for Settings {
             rebuild_obstacle: None,
             hooks: Hooks::default(),
             ordered_keyless: false,
+            states_keyless_order: false,
             keyless_warning: None,
             lease: Duration::from_secs(30),
             memory_budget: DEFAULT_MEMORY_BUDGET,

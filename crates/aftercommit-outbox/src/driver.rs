@@ -25,3 +25,15 @@ pub fn check_settings<S: crate::OutboxStore>(relay: &crate::Relay<S>) -> Result<
 pub mod routes {
     pub use crate::routes::RouteRecord;
 }
+
+/// The columns that a repeated event must share with the stored one, besides its sequence. Its headers and times differ on each run.
+pub const CONTENT_COLUMNS: [&str; 8] = [
+    "event_id",
+    "aggregate_id",
+    "event_type",
+    "schema_version",
+    "destination",
+    "routing_key",
+    "partition_key",
+    "payload",
+];

@@ -6,20 +6,9 @@
 #[cfg(feature = "_database")]
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::Event;
+use aftercommit_outbox::driver::CONTENT_COLUMNS;
 
 use crate::outbox_sql::Backend;
-
-/// What a repeated event must share with the stored one. Its headers and times differ on each run.
-const CONTENT: [&str; 8] = [
-    "event_id",
-    "aggregate_id",
-    "event_type",
-    "schema_version",
-    "destination",
-    "routing_key",
-    "partition_key",
-    "payload",
-];
 
 /// The table of an INSERT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +30,7 @@ pub(crate) fn clause(backend: Backend, target: Target, table: &str) -> String {
         Backend::MySql => format!("{column} <=> VALUES({column})"),
         Backend::Sqlite => format!("{column} IS excluded.{column}"),
     };
-    let conditions: Vec<String> = CONTENT.into_iter().chain(sequence).map(is_equal).collect();
+    let conditions: Vec<String> = CONTENT_COLUMNS.into_iter().chain(sequence).map(is_equal).collect();
     let is_same = conditions.join(" AND ");
     match backend {
         // It also applies to a duplicate sequence, so the content includes the id.

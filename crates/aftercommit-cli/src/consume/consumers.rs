@@ -173,7 +173,7 @@ impl<S: Store> ConsumerFactory<S> for RoutesFactory {
                     _ => consumer.circuit_breaker(),
                 }
             };
-            let consumer = if config.ordered_keyless { consumer.ordered_keyless() } else { consumer };
+            let consumer = consumer.stated_keyless_order(config.ordered_keyless);
             Ok(self.0.configure(consumer, subscriptions))
         })
     }

@@ -96,6 +96,20 @@ fn single_active_consumer_keeps_the_order_across_three_instances() {
     assert_eq!(job.rows("SELECT n || '' FROM log WHERE at <> n"), [""; 0]);
 }
 
+#[cfg(all(feature = "rabbitmq", feature = "postgres"))]
+#[test]
+fn queue_without_an_ordered_mode_is_listed_with_the_other_choices() {
+    let servers = crate::servers::Servers::new();
+    let job = Job::new(None, LOG, &format!("id = '/n'\nfailures = 'broker'\n{APPEND}"));
+    let broker = servers.broker();
+    job.start(&["--broker", &broker]).stop();
+    job.configure(&format!("id = '/n'\n{APPEND}"));
+    job.run(&format!("consume --broker {broker}")).expect_prints(
+        2,
+        &[r#"`failures = "broker"`"#, "needs x-single-active-consumer", "`unordered = true`"],
+    );
+}
+
 /// Dead-letters two entries each for the missing accounts 2 and 3.
 fn with_dead_letters(keys: &str) -> Job {
     let settings = format!("id = '/n'\nretry = []\nunordered = true\ncircuit_breaker = false\n{keys}");

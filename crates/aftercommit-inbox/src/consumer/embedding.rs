@@ -27,6 +27,15 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// States whether messages without a key [run one at a time](Self::ordered_keyless), whatever its deployment has recorded.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn stated_keyless_order(mut self, is_ordered: bool) -> Self {
+        self.settings.ordered_keyless = is_ordered;
+        self.settings.states_keyless_order = true;
+        self
+    }
+
     /// Applies the circuit breaker to every failure of a message that has a key. Messages without one keep the current selection,
     /// because one bad message among them would look like an outage and stop their whole source.
     #[doc(hidden)]

@@ -225,7 +225,7 @@ async fn apply_defaults(
     let records = consumer.store.consumer_control().deployments().await?;
     let mut choices = Vec::new();
     for subscription in &mut *subscriptions {
-        keep_recorded_order(&records, broker, subscription);
+        subscription.orders_keyless = keep_recorded_order(&records, broker, subscription, &consumer.settings);
         let candidate = Candidate { subscription, syntax: Syntax::Rust, default_republishing };
         let review = Reviewer { store: &*consumer.store, broker, candidate }.review().await?;
         Choice::add_new(&mut choices, review.choices);
@@ -293,7 +293,7 @@ async fn prepare(
     if orders_keyless && !settings.ordered_keyless {
         settings.keyless_warning = Some(Arc::new(Once::new()));
     }
-    settings.ordered_keyless |= orders_keyless;
+    settings.ordered_keyless |= orders_keyless || subscription.orders_keyless;
     if subscription.requires_order && settings.hooks.key.is_some() {
         tracing::info!(
             "{} derives its keys from the messages, so each key is ordered only within a queue or partition of {}",

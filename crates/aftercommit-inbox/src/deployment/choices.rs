@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use aftercommit_core::driver::Choice;
-use aftercommit_core::{Broker, BrokerError, KeyOrder, Severity, StoreError, Subscription};
+use aftercommit_core::{Broker, BrokerError, Finding, KeyOrder, Severity, StoreError, Subscription};
 
 use super::{Deployment, Stage};
 use crate::control::store::InstanceState;
@@ -15,6 +15,7 @@ use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::{Scope, Trigger};
 use crate::retention::{Prune, Retention};
+use crate::settings::Settings;
 use crate::store::InboxStore;
 use crate::store::erased::AnyStore;
 
@@ -72,22 +73,31 @@ pub async fn review<S: InboxStore>(
     Reviewer { store, broker, candidate }.review().await
 }
 
-/// Gives a subscription that states no order the stricter one of its record, so that omitting a call changes nothing.
+/// Gives a subscription that states no order the stricter one of its record, so that omitting a call changes nothing. Returns whether
+/// its messages without a key must run one at a time for that.
 pub(crate) fn keep_recorded_order(
     records: &[Deployment],
     broker: &dyn Broker,
     subscription: &mut Subscription,
-) {
-    let orders_keyless =
-        started_record(records, broker, subscription).is_some_and(|it| it.order() == KeyOrder::WithKeyless);
-    if orders_keyless && !subscription.states_order() && subscription.requires_order {
-        tracing::info!(
-            "{} keeps the recorded order of its messages without a key on {}; state the order by key to end that",
-            subscription.name(),
-            subscription.source
-        );
+    settings: &Settings,
+) -> bool {
+    let has_default_order = !subscription.states_order() && subscription.requires_order;
+    let Some(record) = started_record(records, broker, subscription).filter(|_| has_default_order) else {
+        return false;
+    };
+    let lacks_keyless_order =
+        record.orders_keyless && !settings.ordered_keyless && !settings.states_keyless_order;
+    if record.order() == KeyOrder::WithKeyless {
         *subscription = subscription.clone().ordered();
+    } else if !lacks_keyless_order {
+        return false;
     }
+    tracing::info!(
+        "{} keeps the recorded order of its messages without a key on {}; state the order by key to end that",
+        subscription.name(),
+        subscription.source
+    );
+    true
 }
 
 fn started_record<'a>(
@@ -146,7 +156,7 @@ impl Reviewer<'_> {
         })
     }
 
-    async fn order(&self, record: &Deployment) -> Result<Option<Choice>, StoreError> {
+    async fn order(&self, record: &Deployment) -> Result<Option<Choice>, ConsumerError> {
         let Candidate { subscription, syntax, .. } = self.candidate;
         if subscription.states_order() || subscription.requires_order == record.is_ordered {
             return Ok(None);
@@ -163,6 +173,14 @@ impl Reviewer<'_> {
                 accept: format!("add {unordered}"),
             }));
         }
+        let ordered = syntax.line(".ordered_by_key()", r#"ordered = "by_key""#);
+        if let Some(finding) = self.lack_of_ordered_mode().await? {
+            return Ok(Some(Choice {
+                effect: format!("{name} has read {source} without an order, and {}", finding.what),
+                keep: unordered,
+                accept: format!("add {ordered} after this: {}", finding.fix()),
+            }));
+        }
         let Some(obstacle) = self.obstacle_to_order().await? else { return Ok(None) };
         // An instance that has started at the same time may have taken the default, and would count as an obstacle.
         let records = self.store.consumer_control().deployments().await?;
@@ -173,8 +191,30 @@ impl Reviewer<'_> {
                 "{name} has read {source} without an order, and with each key's order {obstacle}"
             ),
             keep: unordered,
-            accept: format!("add {}", syntax.line(".ordered_by_key()", r#"ordered = "by_key""#)),
+            accept: format!("add {ordered}"),
         }))
+    }
+
+    /// Returns a finding that refuses the source only because of the order.
+    async fn lack_of_ordered_mode(&self) -> Result<Option<Finding>, BrokerError> {
+        let subscription = self.candidate.subscription;
+        let with_order = self.refusals(subscription).await?;
+        if with_order.is_empty() {
+            return Ok(None);
+        }
+        let without_order = self.refusals(&subscription.clone().unordered()).await?;
+        Ok(with_order.into_iter().find(|finding| !without_order.contains(finding)))
+    }
+
+    /// The start would report these too, but only after the other choices are made.
+    async fn refusals(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        let mut findings = match self.broker.check(subscription).await {
+            Err(error) if error.is_retryable() => return Err(error),
+            // The start reports any other error.
+            findings => findings.unwrap_or_default(),
+        };
+        findings.retain(|finding| finding.severity == Severity::Refuse);
+        Ok(findings)
     }
 
     async fn obstacle_to_order(&self) -> Result<Option<&'static str>, StoreError> {
@@ -211,16 +251,10 @@ impl Reviewer<'_> {
         Ok(*dead > provisional as u64)
     }
 
-    /// The start would refuse these too, but only after the other choices are made.
     async fn source_settings(&self) -> Result<Vec<Choice>, BrokerError> {
         let Candidate { subscription, syntax, .. } = self.candidate;
-        let findings = match self.broker.check(&subscription.clone().unordered()).await {
-            Err(error) if error.is_retryable() => return Err(error),
-            // The start reports any other error.
-            findings => findings.unwrap_or_default(),
-        };
-        let refused = findings.into_iter().filter(|finding| finding.severity == Severity::Refuse);
-        let choices = refused.filter_map(|finding| {
+        let refused = self.refusals(&subscription.clone().unordered()).await?;
+        let choices = refused.into_iter().filter_map(|finding| {
             let name = finding.setting?;
             Some(Choice {
                 effect: format!("{} would be refused, because {}", finding.place, finding.what),

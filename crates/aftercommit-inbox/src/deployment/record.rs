@@ -67,6 +67,8 @@ pub struct Deployment {
     pub(super) is_ordered: bool,
     /// Whether that order leaves out the messages without a key.
     pub(super) is_ordered_by_key: bool,
+    /// Whether its messages without a key run one at a time.
+    pub(super) orders_keyless: bool,
     /// Whether it derives a retention whenever its sources allow one.
     pub(super) prunes: bool,
     /// Whether its statements and its source were checked under the defaults that release 0.5 introduced.

@@ -158,6 +158,7 @@ fn started(
         stores_failures: !subscription.has_failures_at_broker(),
         is_ordered: subscription.requires_order,
         is_ordered_by_key: subscription.order() == KeyOrder::ByKey,
+        orders_keyless: details.settings.ordered_keyless,
         prunes: details.settings.pruning != Pruning::Disabled,
         has_strict_defaults: true,
         allowed_settings: subscription.allowed_settings.clone(),

@@ -3,21 +3,11 @@
 //! The id of a query's row is a version 8 UUID. It is the hash of the derived parameter, the row's [`IDENTITY`], and its ordinal among
 //! the rows with the same one. Those are counted in the order of their payloads, so that another query plan gives the same ids.
 
+use aftercommit::outbox::driver::CONTENT_COLUMNS;
+
 use super::IDENTITY;
 use super::target::{Target, is};
 use crate::syntax::Syntax;
-
-/// What a repeated event must share with the stored one. Its headers and times differ on each run.
-const CONTENT: [&str; 8] = [
-    "event_id",
-    "aggregate_id",
-    "event_type",
-    "schema_version",
-    "destination",
-    "routing_key",
-    "partition_key",
-    "payload",
-];
 
 /// Follows the query.
 pub(super) const POSTGRES_END: &str =
@@ -45,7 +35,7 @@ pub(super) fn on_repeat(target: &Target<'_>, syntax: Syntax) -> String {
         }
     };
     let sequence = (!target.is_scheduled).then_some("sequence");
-    let conditions: Vec<String> = CONTENT.into_iter().chain(sequence).map(is_equal).collect();
+    let conditions: Vec<String> = CONTENT_COLUMNS.into_iter().chain(sequence).map(is_equal).collect();
     let clause = match syntax {
         Syntax::MySql => "ON DUPLICATE KEY UPDATE",
         Syntax::Standard | Syntax::Sqlite => "ON CONFLICT (event_id) DO UPDATE SET",

@@ -115,6 +115,24 @@ async fn omitted_call_keeps_the_recorded_order_of_keyless_messages() {
 }
 
 #[tokio::test]
+async fn omitted_call_keeps_keyless_messages_behind_a_retry() {
+    let it = Fixture::new().await;
+    let serial = |store| Consumer::new(store, handler()).ordered_keyless();
+    while_running(it.service().consumer_with(orders("mail"), serial), async {}).await;
+    while_running(service(&it, orders("mail")), async {
+        publish(&it, keyless("a-outage")).await;
+        publish(&it, keyless("b1")).await;
+        it.wait_for_rows(STORED, &["mail a-outage retrying", "mail b1 waiting"]).await;
+    })
+    .await;
+    while_running(service(&it, orders("mail").ordered_by_key()), async {
+        publish(&it, keyless("c1")).await;
+        it.wait_for_rows("SELECT message_id FROM inbox_messages WHERE message_id = 'c1'", &["c1"]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn keyless_dead_letter_blocks_nothing_by_default() {
     let it = Fixture::new().await;
     let serial = |store| Consumer::new(store, handler()).ordered_keyless();
