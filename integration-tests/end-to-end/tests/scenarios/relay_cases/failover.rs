@@ -82,7 +82,8 @@ async fn each_surviving_order_gets_one_parcel_and_no_other_gets_any() {
     broker.declare(&orders).await.unwrap();
     let store = PgInbox::connect(&url("consumer")).await.unwrap();
     store.migrate().await.unwrap();
-    let consumer = bare(Consumer::new(store, typed_fn(ship))).retention(Retention::days(7));
+    let consumer =
+        bare(Consumer::new(store, typed_fn(ship))).accept_mixed_types().retention(Retention::days(7));
     let consumer = consumer.start(broker, orders).await.unwrap();
     let mut relays = Vec::new();
     for _ in 0..2 {
