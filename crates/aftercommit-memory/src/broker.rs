@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use aftercommit_core::driver::Progress;
 use aftercommit_core::{
-    Broker, BrokerError, Delay, Destination, Finding, History, Message, Outgoing, Publisher, Source,
+    Binding, Broker, BrokerError, Delay, Destination, Finding, History, Message, Outgoing, Publisher, Source,
     SourceState, Subscription,
 };
 
@@ -136,6 +136,26 @@ impl Broker for MemoryBroker {
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         self.require_connection().await?;
         self.server.update(|state| state.declare(subscription))
+    }
+
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        self.require_connection().await?;
+        self.server.update(|state| state.unbind(subscription, binding));
+        Ok(())
+    }
+
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        self.require_connection().await?;
+        self.server.update(|state| state.retire(subscription));
+        Ok(())
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        self.require_connection().await?;
+        let state = self.server.lock();
+        let has_readers =
+            state.queues.get(&subscription.source).is_some_and(|queue| !queue.members.is_empty());
+        Ok(Some(has_readers && !state.is(Broken::ReadersHidden)))
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {

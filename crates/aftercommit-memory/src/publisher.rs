@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 
-use aftercommit_core::{Binding, Destination, Outgoing, PublishError, Publisher, Receipt};
+use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
 use crate::broker::control::Loss;
 use crate::config::Distribution;
@@ -131,7 +131,8 @@ impl State {
             .exchanges
             .get(&to.name)?
             .iter()
-            .filter(|route| route.key == Binding::ALL || route.key == to.routing_key)
+            .filter(|route| route.matches(&to.routing_key))
+            .filter(|route| !self.is(Broken::PatternsAreLiteral) || route.key == to.routing_key)
             .filter(|route| self.queues.contains_key(&route.queue))
             .map(|route| route.queue.clone())
             .collect();

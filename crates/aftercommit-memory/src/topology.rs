@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, Delay, Finding, Subscription};
+use aftercommit_core::{Binding, BrokerError, Delay, Finding, Subscription};
 
 use crate::server::broken::Broken;
 use crate::server::queue::{Overflow, Queue};
@@ -118,6 +118,29 @@ impl State {
         }
         self.attach_all();
         Ok(())
+    }
+
+    pub(crate) fn unbind(&mut self, subscription: &Subscription, binding: &Binding) {
+        if self.is(Broken::UnbindForgets) {
+            return;
+        }
+        if let Some(routes) = self.exchanges.get_mut(&binding.from) {
+            routes.retain(|route| route.queue != subscription.source || route.key != binding.key);
+        }
+    }
+
+    /// It also deletes the tiers and dead letters that an earlier form of the subscription has declared.
+    pub(crate) fn retire(&mut self, subscription: &Subscription) {
+        if self.is(Broken::RetireForgets) {
+            return;
+        }
+        let source = &subscription.source;
+        for routes in self.exchanges.values_mut() {
+            routes.retain(|route| route.queue != *source);
+        }
+        self.queues.retain(|_, queue| !queue.is_tier_of(source));
+        self.delete_queue(&dead_letters(subscription, self.is(Broken::DeadLettersMixed)));
+        self.delete_queue(source);
     }
 
     pub(crate) fn check(&self, subscription: &Subscription) -> Vec<Finding> {

@@ -7,7 +7,9 @@ mod message;
 mod publish;
 mod read_only;
 mod reopen;
+mod retire;
 mod retry_copy;
+mod routing;
 mod settle;
 mod topology;
 
@@ -22,6 +24,8 @@ pub(super) fn all() -> impl Iterator<Item = Case> {
         publish::cases(),
         message::cases(),
         topology::cases(),
+        routing::cases(),
+        retire::cases(),
         dead_letter::cases(),
         retry_copy::cases(),
         read_only::cases(),

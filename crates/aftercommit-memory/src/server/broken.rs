@@ -185,6 +185,14 @@ mutations! {
     DeclareEmpties,
     /// Declaring accepts an existing queue with different settings.
     DeclareAcceptsOther,
+    /// A binding's pattern matches only the same text.
+    PatternsAreLiteral,
+    /// `unbind` keeps the binding.
+    UnbindForgets,
+    /// `retire` keeps the queues.
+    RetireForgets,
+    /// `has_readers` never finds one.
+    ReadersHidden,
     /// `check` creates missing topology.
     CheckDeclares,
     /// `check` reports a finding for a correct topology.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_core::Signal;
+use aftercommit_core::driver::binding_key::covers;
+use aftercommit_core::{Binding, Signal};
 use tokio::time::Instant;
 
 use crate::broker::control::Loss;
@@ -23,11 +24,22 @@ pub(crate) enum Outcome {
     Unknown(&'static str),
 }
 
-/// A route from an exchange into a queue. `#` as key matches every routing key.
+/// A route from an exchange into a queue. Its key is a pattern, as in a topic exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
     pub(crate) key: String,
     pub(crate) queue: String,
+}
+
+impl Route {
+    pub(crate) fn matches(&self, routing_key: &str) -> bool {
+        if self.key == Binding::ALL || self.key == routing_key {
+            return true;
+        }
+        // In a routing key, `#` is one ordinary word. `covers` takes `*` for such a word.
+        let words: Vec<_> = routing_key.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
+        covers(&self.key, &words.join("."))
+    }
 }
 
 #[derive(Debug)]

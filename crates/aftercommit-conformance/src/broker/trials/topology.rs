@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use aftercommit_core::driver::{Diagnostics, Progress};
-use aftercommit_core::{BoxError, BrokerError, FailureClass, Finding, Message, RetryPolicy, Severity};
+use aftercommit_core::{
+    BoxError, BrokerError, FailureClass, Finding, Message, RetryPolicy, Severity, SourceState,
+};
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure};
 use crate::broker::fixture::Ability;
@@ -139,7 +141,16 @@ async fn expect_refusal(ctx: &TestContext) -> TestResult {
 
 async fn check_finds_a_missing_source(ctx: TestContext) -> TestResult {
     ctx.sandbox.remove(Part::Source, &ctx.subscription).await?;
-    expect_refusal(&ctx).await
+    expect_refusal(&ctx).await?;
+    let is_queue = !ctx.subscription.bindings.is_empty();
+    if is_queue {
+        let state = ctx.broker.source_state(&ctx.subscription).await?;
+        ensure!(
+            matches!(state, SourceState::Missing | SourceState::Unknown),
+            "the deleted queue is {state:?}"
+        );
+    }
+    Ok(())
 }
 
 async fn check_finds_a_missing_dead_letter_destination(ctx: TestContext) -> TestResult {
