@@ -97,6 +97,14 @@ impl Broker for Pulsar {
         topology::declare(&self.config, subscription).await
     }
 
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        topology::retire(&self.config, subscription).await
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        topology::has_readers(&self.config, subscription).await
+    }
+
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         topology::check(&self.config, subscription, false).await
     }

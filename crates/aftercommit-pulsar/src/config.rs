@@ -48,6 +48,7 @@ pub struct Config {
     pub(crate) chunk_timeout: Duration,
     pub(crate) accept_message_loss: bool,
     pub(crate) accept_plaintext_credentials: bool,
+    pub(crate) assume_retention: bool,
     pub(crate) dedup_window: Duration,
     pub(crate) compression: Compression,
     pub(crate) max_message_size: usize,
@@ -69,7 +70,7 @@ impl Config {
     ///   `zstd`)
     /// - in milliseconds: `request_timeout`, `connect_timeout`, `publish_deadline`, `longest_hold`, `close_within`,
     ///   `partitions_refresh`, `probe`, `chunk_timeout`
-    /// - `accept_message_loss`, `accept_plaintext_credentials` (`true`, `false`)
+    /// - `accept_message_loss`, `accept_plaintext_credentials`, `assume_retention` (`true`, `false`)
     /// - `dedup_window` in seconds, `max_message_size` in bytes
     ///
     /// # Errors
@@ -104,6 +105,7 @@ impl Config {
             chunk_timeout: Duration::from_secs(30),
             accept_message_loss: false,
             accept_plaintext_credentials: false,
+            assume_retention: false,
             dedup_window: Duration::from_secs(7 * 24 * 3600),
             compression: Compression::None,
             max_message_size: 5_242_880,

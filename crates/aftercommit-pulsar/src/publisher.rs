@@ -4,6 +4,7 @@ mod lane;
 mod outcome;
 mod partition;
 mod resend_guard;
+mod retention;
 mod routes;
 mod session;
 mod subscribers;
@@ -58,7 +59,12 @@ impl PulsarPublisher {
     ) -> Result<Option<String>, Failure> {
         let Some(subscription) = self.required.get(to) else { return self.send(prepared, deadline).await };
         subscription.verify_before_publish(&self.config, deadline).await?;
-        let position = self.send(prepared, deadline).await?;
+        let position = match self.send(prepared, deadline).await {
+            Err(Failure::Unroutable | Failure::HiddenRetention) => {
+                return Err(Failure::missing_subscription());
+            }
+            sent => sent?,
+        };
         subscription.verify(&self.config, deadline).await?;
         Ok(position)
     }

@@ -54,13 +54,22 @@ impl Topic {
     /// Every name under which a source receives this topic's messages, shortest first. A partition also has its parent's names.
     pub(crate) fn spellings(&self) -> Vec<String> {
         let Self { tenant, namespace, name, .. } = self;
-        let parent = name.rsplit_once("-partition-").filter(|(_, number)| number.parse::<u32>().is_ok());
         let spell = |name: &str| {
             let qualified = format!("{tenant}/{namespace}/{name}");
             let full = format!("{}://{qualified}", self.domain());
             [name.to_owned(), qualified, full]
         };
-        parent.map(|(parent, _)| parent).into_iter().chain([name.as_str()]).flat_map(spell).collect()
+        self.parent_name().into_iter().chain([name.as_str()]).flat_map(spell).collect()
+    }
+
+    fn parent_name(&self) -> Option<&str> {
+        let (parent, number) = self.name.rsplit_once("-partition-")?;
+        number.parse::<u32>().is_ok().then_some(parent)
+    }
+
+    /// The partitioned topic of a partition, and otherwise the topic itself.
+    pub(crate) fn whole(&self) -> Self {
+        Self { name: self.parent_name().unwrap_or(&self.name).to_owned(), ..self.clone() }
     }
 
     /// One partition, which is itself a topic.

@@ -7,6 +7,8 @@ mod declare;
 mod findings;
 mod history;
 mod inspect;
+mod retention;
+mod retire;
 mod settings;
 mod source;
 mod stored;
@@ -23,7 +25,9 @@ pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;
 pub(crate) use history::{history, seek};
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
-pub(crate) use source::{replay_window, state};
+pub(crate) use retention::{Keeper, keeper};
+pub(crate) use retire::retire;
+pub(crate) use source::{has_readers, replay_window, state};
 pub(crate) use stored::{active_consumer, backlog, cursor, lag, oldest_chunk, payload, positions};
 
 /// The consumer's dead-letter topic.

@@ -39,6 +39,14 @@ impl Config {
         Ok(self)
     }
 
+    /// Publishes to a topic that has no subscription, without looking up its retention (default `false`). If it has none,
+    /// **the messages are confirmed and lost**.
+    #[must_use]
+    pub const fn with_assume_retention(mut self, assume: bool) -> Self {
+        self.assume_retention = assume;
+        self
+    }
+
     /// Sets the compression of published messages (default none).
     #[must_use]
     pub const fn with_compression(mut self, compression: Compression) -> Self {

@@ -143,6 +143,7 @@ fn set(config: Config, url: &str, name: &str, value: &str) -> Result<Config, Con
         "accept_plaintext_credentials" => {
             config.with_accept_plaintext_credentials(flag("accept_plaintext_credentials", value)?)
         }
+        "assume_retention" => config.with_assume_retention(flag("assume_retention", value)?),
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         other => return Err(invalid(unknown_key(url, other))),

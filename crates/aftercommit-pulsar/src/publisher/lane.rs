@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::outcome::Failure;
+use super::retention::RetentionCheck;
 use super::session::{Sent, Session, is_transient};
 use crate::config::Config;
 use crate::topic::Topic;
@@ -36,6 +37,7 @@ pub(super) struct Lane {
 /// A publish request sent to the supervisor.
 struct Command {
     message: Message,
+    submitted: Instant,
     deadline: Instant,
     reply: oneshot::Sender<Result<Sent, Failure>>,
 }
@@ -44,7 +46,13 @@ impl Lane {
     pub(super) fn start(config: Arc<Config>, topic: Topic) -> Self {
         let (commands, waiting) = mpsc::channel(QUEUE_CAPACITY);
         let state = Signal::new("pulsar publisher", "connecting");
-        let supervisor = Supervisor { config, topic, state: state.clone(), session: None };
+        let supervisor = Supervisor {
+            config,
+            topic,
+            state: state.clone(),
+            session: None,
+            retention: RetentionCheck::default(),
+        };
         // The task ends when it is idle, or when the publisher and its senders are dropped.
         tokio::spawn(supervisor.run(waiting));
         Self { commands, sending: Arc::default(), state }
@@ -62,7 +70,7 @@ impl Lane {
         deadline: Instant,
     ) -> Result<Result<CommandSendReceipt, Failure>, Message> {
         let (reply, response) = oneshot::channel();
-        let command = Command { message, deadline, reply };
+        let command = Command { message, submitted: Instant::now(), deadline, reply };
         let submission = async {
             // A task that has used up its budget would otherwise yield before it has a place in the queue.
             let _sending = unconstrained(self.sending.lock()).await;
@@ -109,6 +117,7 @@ struct Supervisor {
     topic: Topic,
     state: Signal,
     session: Option<Session>,
+    retention: RetentionCheck,
 }
 
 impl Supervisor {
@@ -142,10 +151,10 @@ impl Supervisor {
 
     /// Passes a message to the session, reconnecting as needed until the deadline.
     async fn serve(&mut self, command: Command) {
-        let Command { message, deadline, reply } = command;
+        let Command { message, submitted, deadline, reply } = command;
         let mut backoff = MIN_BACKOFF;
         while !reply.is_closed() && Instant::now() < deadline {
-            match self.session(deadline).await {
+            match self.session(submitted, deadline).await {
                 Ok(session) => {
                     if let Some(sent) = session.send(message.clone(), deadline).await {
                         // The caller may have timed out.
@@ -171,18 +180,22 @@ impl Supervisor {
         // The caller reports the timeout from its own deadline.
     }
 
-    async fn session(&mut self, deadline: Instant) -> Result<&mut Session, Failure> {
+    /// Returns a session on a partition that will keep the message.
+    async fn session(&mut self, submitted: Instant, deadline: Instant) -> Result<&mut Session, Failure> {
         if self.session.as_ref().is_some_and(|session| session.closed.is_cancelled()) {
             self.end();
         }
         let session = if let Some(session) = self.session.take() {
             session
         } else {
-            let session = Session::open(&self.config, &self.topic, deadline).await?;
-            self.state.set_up();
-            session
+            // The topic may have been deleted and created again.
+            self.retention = RetentionCheck::default();
+            Session::open(&self.config, &self.topic, deadline).await?
         };
-        Ok(self.session.insert(session))
+        let session = self.session.insert(session);
+        self.retention.verify(&self.config, &self.topic, submitted, deadline).await?;
+        self.state.set_up();
+        Ok(session)
     }
 }
 

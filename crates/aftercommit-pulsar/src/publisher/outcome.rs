@@ -19,6 +19,13 @@ pub(super) enum Failure {
     TooLarge(String),
     #[error("{0}")]
     Missing(&'static str),
+    #[error("the topic has neither a subscription nor retention")]
+    Unroutable,
+    #[error(
+        "the topic has no subscription, and this role cannot read its retention, so the message could be lost; declare a \
+         subscription, or set assume_retention=true in the URL"
+    )]
+    HiddenRetention,
     /// The broker or its REST API is unreachable or denied access.
     #[error(transparent)]
     Connect(BrokerError),
@@ -69,7 +76,10 @@ impl Failure {
             Self::Connect(error) if error.is_retryable() => {
                 PublishError::Unknown { destination, reason, source: Some(Box::new(error)) }
             }
-            Self::Missing(_) | Self::Connect(_) | Self::Rejected(_) => refused(destination, reason, true),
+            Self::Unroutable => PublishError::Unroutable { destination },
+            Self::Missing(_) | Self::HiddenRetention | Self::Connect(_) | Self::Rejected(_) => {
+                refused(destination, reason, true)
+            }
             Self::OpenProducer(error) => match is_retryable_refusal(code(&error)) {
                 Some(later) => refused(destination, explained(&error), later),
                 None => PublishError::Unknown { destination, reason, source: Some(Box::new(error)) },

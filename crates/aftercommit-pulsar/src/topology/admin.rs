@@ -94,6 +94,10 @@ impl Api {
         self.request(&Method::POST, path, Some(body))
     }
 
+    pub(super) fn delete(&self, path: &str) -> Result<ApiResponse, BrokerError> {
+        self.request(&Method::DELETE, path, None)
+    }
+
     /// The status and body of any response.
     pub(crate) fn text(&self, method: &Method, path: &str) -> Result<(u16, String), BrokerError> {
         let mut response = self.follow(method, path, None)?;

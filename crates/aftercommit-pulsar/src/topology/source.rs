@@ -1,8 +1,9 @@
-//! The identity of a subscription, and how long its topics keep messages. All functions are cancel safe.
+//! The identity and the readers of a subscription, and how long its topics keep messages. All functions are cancel safe.
 
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, SourceState, Subscription};
+use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -20,22 +21,54 @@ pub(crate) async fn state(config: &Config, of: &Subscription) -> Result<SourceSt
     if !topic.is_persistent() {
         return Ok(SourceState::Unknown);
     }
-    with_api(config, move |api| {
-        let Some(count) = partitions_of(api, &topic)? else { return Ok(SourceState::Missing) };
-        if !is_subscribed(api, &topic, &subscription)? {
-            return Ok(SourceState::Missing);
-        }
-        let first = if count == 0 { topic } else { topic.partition(0) };
-        let Ok(ApiResponse::Done(info)) = api.get(&format!("{}/internal-info", first.path())) else {
-            return Ok(SourceState::Present);
-        };
-        // Each broker formats it in its own time zone.
-        let created = cursor_stats(&info, &subscription)["creationDate"].as_str().and_then(parse_time);
-        Ok(created.map_or(SourceState::Present, |at| {
-            SourceState::Identified(at.unix_timestamp_nanos().to_string())
-        }))
-    })
-    .await
+    match with_api(config, move |api| look_up(api, &topic, &subscription)).await {
+        // A relay also asks for the sources of other services.
+        Err(BrokerError::Denied { .. }) => Ok(SourceState::Unknown),
+        state => state,
+    }
+}
+
+/// Reads the cursors first. A role that may only produce can do that, whereas the broker denies it the list of subscriptions and
+/// logs an error.
+fn look_up(api: &Api, topic: &Topic, subscription: &str) -> Result<SourceState, BrokerError> {
+    let Some(count) = partitions_of(api, topic)? else { return Ok(SourceState::Missing) };
+    let first = if count == 0 { topic.clone() } else { topic.partition(0) };
+    let info = match api.get(&format!("{}/internal-info", first.path())) {
+        Ok(ApiResponse::Done(info)) => info,
+        _ => Value::Null,
+    };
+    // Each broker formats it in its own time zone.
+    if let Some(created) = cursor_stats(&info, subscription)["creationDate"].as_str().and_then(parse_time) {
+        return Ok(SourceState::Identified(created.unix_timestamp_nanos().to_string()));
+    }
+    let lacks_cursor = info["cursors"].is_object() && cursor_stats(&info, subscription).is_null();
+    match is_subscribed(api, topic, subscription) {
+        Ok(true) => Ok(SourceState::Present),
+        Ok(false) => Ok(SourceState::Missing),
+        Err(BrokerError::Denied { .. }) if lacks_cursor => Ok(SourceState::Missing),
+        Err(error) => Err(error),
+    }
+}
+
+/// The statistics list every connected consumer, also the standbys of a Failover subscription.
+pub(crate) async fn has_readers(config: &Config, of: &Subscription) -> Result<Option<bool>, BrokerError> {
+    let Location { topic, subscription, .. } = names(config, of)?.source;
+    let looking_up = with_api(config, move |api| {
+        let Some(count) = partitions_of(api, &topic)? else { return Ok(Some(false)) };
+        let kind = if count > 0 { "partitioned-stats" } else { "stats" };
+        Ok(match api.get(&format!("{}/{kind}?subscriptionBacklogSize=false", topic.path()))? {
+            ApiResponse::Done(stats) => {
+                let consumers = stats["subscriptions"][&subscription]["consumers"].as_array();
+                Some(consumers.is_some_and(|consumers| !consumers.is_empty()))
+            }
+            ApiResponse::Missing(_) => Some(false),
+            ApiResponse::Exists | ApiResponse::Invalid(_) => None,
+        })
+    });
+    match looking_up.await {
+        Err(BrokerError::Denied { .. }) => Ok(None),
+        has_readers => has_readers,
+    }
 }
 
 pub(crate) async fn replay_window(

@@ -6,6 +6,7 @@ mod faults;
 mod publisher;
 mod raw;
 mod records;
+mod retire;
 mod shared;
 mod source;
 mod support;

@@ -8,7 +8,7 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_pulsar::{Config, connect};
-use test_servers::services::pulsar::{Node, NodeOptions};
+use test_servers::services::pulsar::{Node, NodeOptions, Start};
 use test_support::broker::{assert_denied, error_without};
 use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
@@ -82,6 +82,7 @@ async fn check_publish_permission(node: &Node, url: &str) {
     let (operator, name) = (node.operator(), topic.clone());
     spawn_blocking(move || {
         operator.create_topic(&name, None)?;
+        operator.create_subscription(&name, "keeper", Start::Earliest)?;
         operator.grant("public/default", "reader", &["consume"])?;
         operator.grant("public/default", "writer", &["produce"])
     })
@@ -189,6 +190,30 @@ async fn check_read_only_consumer(node: &Node, url: &str) {
         let mut source = broker.source(&subscription).await.unwrap();
         assert_eq!(ack(take_one(&mut source).await).await.unwrap(), Settled::Confirmed);
         assert_eq!(source.health().reason(), None);
+        assert_eq!(broker.has_readers(&subscription).await.unwrap(), Some(true));
         source.close().await.unwrap();
+        check_relay(node, &url, &*broker, &subscription).await;
     }
+}
+
+/// A role that may only produce can neither list the subscriptions nor read the retention.
+async fn check_relay(node: &Node, url: &str, consumer: &dyn Broker, subscription: &Subscription) {
+    let relay = as_subject(node, url, "relay").await;
+    assert_eq!(relay.source_state(subscription).await.unwrap(), SourceState::Unknown);
+    assert_eq!(relay.has_readers(subscription).await.unwrap(), None);
+    let (operator, topic) = (node.operator(), subscription.source.clone());
+    spawn_blocking(move || operator.grant_topic(&topic, "relay", &["produce"])).await.unwrap().unwrap();
+    let publish = async || {
+        send(&*relay.publisher().await.unwrap(), Destination::new(&subscription.source), Message::new("x"))
+            .await
+    };
+    publish().await.unwrap();
+    assert!(matches!(relay.source_state(subscription).await.unwrap(), SourceState::Identified(_)));
+    let denied = relay.retire(subscription).await.unwrap_err();
+    assert!(denied.to_string().contains("grant this role consume"), "{denied}");
+
+    consumer.retire(subscription).await.unwrap();
+    assert_eq!(relay.source_state(subscription).await.unwrap(), SourceState::Missing);
+    let (later, reason) = refused(publish().await);
+    assert!(later && reason.contains("assume_retention=true"), "{reason}");
 }
