@@ -47,10 +47,14 @@ pub struct QueueSource {
     fetching: Option<JoinHandle<Fetched>>,
     ready: VecDeque<(Held, Claimed)>,
     renewer: JoinHandle<()>,
+    /// It ends with the source, while deliveries can keep the storage.
+    _reader_lock: Box<dyn Send + Sync>,
 }
 
 impl QueueSource {
     /// Opens a source on a queue that exists. Only the subscription's limits are used.
+    ///
+    /// `reader_lock` shows other processes that the queue is being read, and is dropped with the source.
     #[must_use]
     pub fn open(
         storage: Arc<dyn QueueStorage>,
@@ -58,6 +62,7 @@ impl QueueSource {
         queue: &str,
         subscription: &Subscription,
         mode: Mode,
+        reader_lock: Box<dyn Send + Sync>,
     ) -> Self {
         let prefetch = subscription.prefetch.unwrap_or(PREFETCH);
         let health = Arc::new(SourceHealth::new(queue));
@@ -80,6 +85,7 @@ impl QueueSource {
             fetching: None,
             ready: VecDeque::new(),
             renewer: tokio::spawn(renewer.run()),
+            _reader_lock: reader_lock,
         }
     }
 

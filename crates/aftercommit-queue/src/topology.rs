@@ -1,5 +1,6 @@
-//! Queue names and startup findings.
+//! Queue names, routes and startup findings.
 
+use aftercommit_core::driver::binding_key::covers;
 use aftercommit_core::{Binding, BrokerError, Destination, Finding, Subscription};
 
 /// Which parts of a subscription's topology exist.
@@ -11,6 +12,26 @@ pub struct Inspection {
     pub dead_letters: bool,
     /// Bindings without a route to this queue.
     pub unbound: Vec<Binding>,
+}
+
+/// Whether a route's key matches a routing key, as in a topic exchange.
+#[must_use]
+pub fn matches(pattern: &str, routing_key: &str) -> bool {
+    // In a routing key, `#` is one ordinary word. `covers` takes `*` for such a word.
+    let words: Vec<_> = routing_key.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
+    covers(pattern, &words.join("."))
+}
+
+/// Returns the bindings of a subscription that none of its queue's routes covers.
+#[must_use]
+pub fn unbound(subscription: &Subscription, routes: &[Binding]) -> Vec<Binding> {
+    let is_bound = |binding: &Binding| {
+        if binding.from.is_empty() {
+            return binding.key == subscription.source;
+        }
+        routes.iter().any(|route| route.from == binding.from && covers(&route.key, &binding.key))
+    };
+    subscription.bindings.iter().filter(|binding| !is_bound(binding)).cloned().collect()
 }
 
 /// A consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on different

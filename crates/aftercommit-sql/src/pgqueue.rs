@@ -20,6 +20,8 @@ mod config;
 mod error;
 mod handover;
 mod publisher;
+mod readers;
+mod retire;
 mod schema;
 mod source;
 mod topology;

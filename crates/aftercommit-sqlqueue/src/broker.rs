@@ -4,17 +4,18 @@ use std::time::Duration;
 use aftercommit_core::driver::Progress;
 use aftercommit_core::driver::sqlite::{version_finding, warn_if_outdated};
 use aftercommit_core::{
-    BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
-    Publisher, Source, SourceState, Subscription,
+    Binding, BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message,
+    Outgoing, Publisher, Source, SourceState, Subscription,
 };
 use aftercommit_queue::topology::{self, missing};
 use aftercommit_queue::{Mode, QueuePublisher, QueueSource};
 use async_trait::async_trait;
 
 use crate::client::File;
-use crate::client::table::{self, Declare, Depth};
+use crate::client::table::{self, Declare, Depth, Retire, Unbind};
 use crate::config::Config;
 use crate::error::PRODUCT;
+use crate::readers::Readers;
 use crate::storage::{FileQueue, FileWriter};
 
 /// A [`Broker`] backed by an SQLite file.
@@ -103,7 +104,17 @@ impl SqlQueue {
         let settings = &self.config.settings;
         let storage = FileQueue::new(Arc::clone(&self.file), queue, settings.poll);
         storage.status().await?.ok_or_else(|| missing(queue))?;
-        Ok(Box::new(QueueSource::open(Arc::new(storage), settings, queue, subscription, mode)))
+        // Delivery does not depend on the lock, so a full disk must not prevent it.
+        let reader_lock = Readers::new(self.file.path(), queue).add().inspect_err(|error| {
+            tracing::warn!(
+                %error,
+                "failed to lock a file in {}-readers, so an instance of another database is not refused this queue; \
+                 let this user write to that folder",
+                self.file.path().display()
+            );
+        });
+        let reader_lock = Box::new(reader_lock.ok());
+        Ok(Box::new(QueueSource::open(Arc::new(storage), settings, queue, subscription, mode, reader_lock)))
     }
 }
 
@@ -129,6 +140,23 @@ impl Broker for SqlQueue {
         Ok(self.file.write(declare).await?)
     }
 
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        Ok(self.file.write(Unbind { queue: subscription.source.clone(), binding: binding.clone() }).await?)
+    }
+
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        let dead_letters = topology::dead_letter_queue(subscription);
+        Ok(self.file.write(Retire { source: subscription.source.clone(), dead_letters }).await?)
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        if self.source_state(subscription).await? == SourceState::Missing {
+            return Ok(Some(false));
+        }
+        // The file system may have no locks, or this user no access to them.
+        Ok(Readers::new(self.file.path(), &subscription.source).exist().ok())
+    }
+
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         let wanted = subscription.clone();
         let found =
@@ -152,9 +180,9 @@ impl Broker for SqlQueue {
 
     async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
         let name = subscription.source.clone();
-        let position =
-            self.file.read(move |conn| Box::pin(async move { table::position(conn, &name).await })).await?;
-        Ok(position.map_or(SourceState::Missing, |_| SourceState::Present))
+        let status =
+            self.file.read(move |conn| Box::pin(async move { table::status(conn, &name).await })).await?;
+        Ok(status.map_or(SourceState::Missing, |_| SourceState::Present))
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {

@@ -5,6 +5,7 @@ mod client;
 mod config;
 mod error;
 mod message;
+mod readers;
 mod storage;
 
 pub use broker::{SqlQueue, connect};

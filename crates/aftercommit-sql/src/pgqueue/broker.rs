@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::driver::Progress;
 use aftercommit_core::driver::handover::Handover;
 use aftercommit_core::{
-    BoxFuture, Broker, BrokerError, BrokerIdentity, Finding, History, Publisher, Severity, Source,
+    Binding, BoxFuture, Broker, BrokerError, BrokerIdentity, Finding, History, Publisher, Severity, Source,
     SourceState, StoreError, Subscription,
 };
 use aftercommit_queue::topology::{findings, missing};
@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use super::client::Client;
 use super::handover::{CLOSED, REOPEN, Registration};
 use super::publisher::BatchWriter;
+use super::readers::Readers;
 use super::schema::State;
 use super::source::TableQueue;
-use super::{Config, PRODUCT, error, handover, schema, topology};
+use super::{Config, PRODUCT, error, handover, readers, retire, schema, topology};
 
 /// A [`Broker`] in PostgreSQL. Clones share their connections.
 #[derive(Clone)]
@@ -32,6 +33,7 @@ struct Shared {
     /// Known once the tables have been read.
     id: Mutex<Option<String>>,
     writer: tokio::sync::Mutex<Weak<BatchWriter>>,
+    readers: Readers,
     /// Counting a long queue is slow, so counts take turns and leave the other connections to the leases.
     counting: tokio::sync::Mutex<()>,
 }
@@ -68,6 +70,7 @@ impl PgQueue {
                 settings: config.settings,
                 id: Mutex::default(),
                 writer: tokio::sync::Mutex::default(),
+                readers: Readers::default(),
                 counting: tokio::sync::Mutex::default(),
             }));
             queue.state().await?;
@@ -157,6 +160,18 @@ impl Broker for PgQueue {
         self.checked_at_startup(declared).await
     }
 
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        self.checked(retire::unbind(self.client(), &subscription.source, binding).await)
+    }
+
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        self.checked(retire::retire(self.client(), &subscription.source).await)
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        self.checked(readers::exist(self.client(), &subscription.source).await)
+    }
+
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         let mut all =
             findings(subscription, &self.checked(topology::inspect(self.client(), subscription).await)?);
@@ -181,7 +196,15 @@ impl Broker for PgQueue {
         let queue = TableQueue::new(Arc::clone(self.client()), name, self.0.settings.poll);
         self.checked(queue.has_ready().await)?.ok_or_else(|| missing(name))?;
         let mode = if subscription.requires_order { Mode::Ordered } else { Mode::Competing };
-        Ok(Box::new(QueueSource::open(Arc::new(queue), &self.0.settings, name, subscription, mode)))
+        let reader_lock = Box::new(self.0.readers.add(self.client(), name));
+        Ok(Box::new(QueueSource::open(
+            Arc::new(queue),
+            &self.0.settings,
+            name,
+            subscription,
+            mode,
+            reader_lock,
+        )))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {

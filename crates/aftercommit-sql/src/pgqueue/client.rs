@@ -81,10 +81,12 @@ impl Client {
     }
 
     fn lock_call(&self, name: &str) -> String {
-        format!(
-            "pg_advisory_xact_lock(hashtextextended({name}, hashtextextended({}, 0)))",
-            text(&self.schema)
-        )
+        format!("pg_advisory_xact_lock({})", self.lock_key(name))
+    }
+
+    /// The key of one of this broker's advisory locks. `name` is an expression.
+    pub(super) fn lock_key(&self, name: &str) -> String {
+        format!("hashtextextended({name}, hashtextextended({}, 0))", text(&self.schema))
     }
 
     pub(super) async fn read<T: Decoded>(&self, call: &str, sql: &str) -> Result<Vec<T>, StoreError> {

@@ -74,7 +74,7 @@ pub(super) async fn close(client: &Client, queues: &[&str]) -> Result<Option<Str
     };
     let publishers = list(true).map(|processes| format!("these processes still publish to it: {processes}"));
     let queues = list(false).map(|queues| {
-        format!("no consumer is moving from these queues: {queues} (deploy it with the previous broker, or delete a retired queue)")
+        format!("no consumer is moving from these queues: {queues} (deploy it with the previous broker, or remove it with `aftercommit consumer retire`)")
     });
     Ok(publishers.into_iter().chain(queues).reduce(|first, second| format!("{first}; {second}")))
 }

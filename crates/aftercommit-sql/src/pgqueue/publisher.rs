@@ -1,15 +1,18 @@
 //! Publishes in batches. The messages that arrive during one commit share the next.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::facts::HEARTBEAT_INTERVAL;
 use aftercommit_core::driver::{chain, inert, message};
 use aftercommit_core::{BoxError, Destination, Fault, Message, Origin, StoreError};
+use aftercommit_queue::topology::matches;
 use aftercommit_queue::{Envelope, MessageWriter, Routed};
 use async_trait::async_trait;
 use bytes::Bytes;
+use sqlx::postgres::PgRow;
+use sqlx::{FromRow, Row as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -97,6 +100,7 @@ async fn run(
     mut requests: mpsc::UnboundedReceiver<Request>,
 ) {
     let mut waiting = VecDeque::<Request>::new();
+    let mut patterns = BTreeSet::new();
     let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     loop {
         if Instant::now() >= heartbeat_at {
@@ -115,7 +119,7 @@ async fn run(
         }
         waiting.extend(std::iter::from_fn(|| requests.try_recv().ok()));
         let batch = next_batch(&mut waiting);
-        let outcomes = publish(&client, &batch).await.map_err(Arc::new);
+        let outcomes = publish(&client, &batch, &mut patterns).await.map_err(Arc::new);
         for (index, request) in batch.into_iter().enumerate() {
             // The caller may have been cancelled.
             let _ = request.caller.send(outcomes.as_ref().map(|all| all[index]).map_err(Arc::clone));
@@ -139,10 +143,38 @@ fn next_batch(waiting: &mut VecDeque<Request>) -> Vec<Request> {
     batch
 }
 
-/// A destination's number, one of its queues, the position before the batch, whether the broker is open, and whether the exchange exists.
-type Route = (i64, Option<String>, Option<i64>, bool, bool);
+/// A row of `publish.sql`: a destination, and one of its queues.
+struct Route {
+    destination: i64,
+    queue: Option<String>,
+    /// The position before the batch.
+    base: Option<i64>,
+    is_open: bool,
+    has_exchange: bool,
+    /// The patterns of the batch's exchanges that the statement was not given. If there are any, it has stored nothing.
+    new_patterns: Vec<String>,
+}
 
-async fn publish(client: &Client, batch: &[Request]) -> Result<Vec<Routed>, StoreError> {
+impl FromRow<'_, PgRow> for Route {
+    fn from_row(row: &PgRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            destination: row.try_get(0)?,
+            queue: row.try_get(1)?,
+            base: row.try_get(2)?,
+            is_open: row.try_get(3)?,
+            has_exchange: row.try_get(4)?,
+            new_patterns: row.try_get(5)?,
+        })
+    }
+}
+
+/// Patterns are matched here, because planning a matcher in SQL would slow every publish. `patterns` has those found so far, and a
+/// batch is sent again if its statement finds another. One that is no longer bound selects no route.
+async fn publish(
+    client: &Client,
+    batch: &[Request],
+    patterns: &mut BTreeSet<String>,
+) -> Result<Vec<Routed>, StoreError> {
     if batch.is_empty() {
         return Ok(Vec::new());
     }
@@ -154,35 +186,66 @@ async fn publish(client: &Client, batch: &[Request]) -> Result<Vec<Routed>, Stor
             i64::try_from(destinations.len()).unwrap_or(i64::MAX)
         });
     }
+    let routes = loop {
+        let sql = format!("{}; {}", client.lock(LOCK), insert(batch, &destinations, &numbers, patterns));
+        let routes: Vec<Route> = unless_unmigrated(client.write("publishing", &sql).await)?;
+        match routes.first() {
+            Some(route) if !route.new_patterns.is_empty() => {
+                patterns.extend(route.new_patterns.iter().cloned())
+            }
+            _ => break routes,
+        }
+    };
+    if routes.iter().any(|route| !route.is_open) {
+        return Err(StoreError::new(Fault::Unavailable, format!("{CLOSED}; {REOPEN}")));
+    }
+    client.wake_ups.notify(routes.iter().filter_map(|route| route.queue.as_deref()));
+    let routes: HashMap<_, _> = routes.iter().map(|route| (route.destination, route)).collect();
+    let outcome = |(offset, request): (i64, &Request)| match routes.get(&numbers[&request.destination]) {
+        Some(Route { queue: Some(_), base: Some(base), .. }) => Routed::Stored(base + offset),
+        Some(Route { has_exchange: true, .. }) => Routed::NoRoute,
+        _ => Routed::NoExchange,
+    };
+    Ok((1..).zip(batch).map(outcome).collect())
+}
+
+fn insert(
+    batch: &[Request],
+    destinations: &[&Destination],
+    numbers: &HashMap<&Destination, i64>,
+    patterns: &BTreeSet<String>,
+) -> String {
     // No name in PostgreSQL contains NUL, and one such message must not fail the others.
     let names = |name: fn(&Destination) -> &str| {
-        let names = Vec::from_iter(destinations.iter().map(|it| name(it).replace('\0', "\u{fffd}")));
-        Literal::array(&Vec::from_iter(names.iter().map(String::as_str))).into_sql()
+        texts(destinations.iter().map(|it| name(it).replace('\0', "\u{fffd}")))
     };
     // The prefix distinguishes an empty value in the array.
     let digits = |bytes: Option<&Bytes>| {
         bytes.map_or_else(|| "NULL".to_owned(), |bytes| format!("x{}", hex::encode(bytes)))
     };
-    let insert = format!(
+    format!(
         include_str!("publish.sql"),
         exchanges = names(|it| &it.name),
         routing_keys = names(|it| &it.routing_key),
+        matching_patterns = texts(destinations.iter().map(|it| matching(patterns, &it.routing_key))),
+        known_patterns = texts(patterns.iter().cloned()),
         destinations = array("bigint", batch.iter().map(|it| numbers[&it.destination])),
         envelopes = array("text", batch.iter().map(|it| hex::encode(message::json::encode(&it.message)))),
         keys = array("text", batch.iter().map(|it| digits(it.message.key.as_ref()))),
         bodies = array("text", batch.iter().map(|it| digits(it.message.body.as_ref()))),
-    );
-    let routes: Vec<Route> =
-        unless_unmigrated(client.write("publishing", &format!("{}; {insert}", client.lock(LOCK))).await)?;
-    if routes.iter().any(|(.., is_open, _)| !is_open) {
-        return Err(StoreError::new(Fault::Unavailable, format!("{CLOSED}; {REOPEN}")));
-    }
-    client.wake_ups.notify(routes.iter().filter_map(|(_, queue, ..)| queue.as_deref()));
-    let routes = HashMap::<_, _>::from_iter(routes.iter().map(|route| (route.0, route)));
-    let outcome = |(offset, request): (i64, &Request)| match routes.get(&numbers[&request.destination]) {
-        Some((_, Some(_), Some(base), ..)) => Routed::Stored(base + offset),
-        Some((.., true)) => Routed::NoRoute,
-        _ => Routed::NoExchange,
-    };
-    Ok((1..).zip(batch).map(outcome).collect())
+    )
+}
+
+/// The SQL of an array of any texts.
+fn texts(items: impl Iterator<Item = String>) -> String {
+    let items: Vec<_> = items.collect();
+    Literal::array(&Vec::from_iter(items.iter().map(String::as_str))).into_sql()
+}
+
+/// The patterns that match a routing key, in the text form of an array. Nested arrays would need equal lengths.
+fn matching(patterns: &BTreeSet<String>, routing_key: &str) -> String {
+    let quoted = |pattern: &String| format!("\"{}\"", pattern.replace('\\', "\\\\").replace('"', "\\\""));
+    let elements: Vec<_> =
+        patterns.iter().filter(|pattern| matches(pattern, routing_key)).map(quoted).collect();
+    format!("{{{}}}", elements.join(","))
 }

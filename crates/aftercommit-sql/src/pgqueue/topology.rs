@@ -2,7 +2,7 @@
 
 use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{Binding, StoreError, Subscription};
-use aftercommit_queue::topology::Inspection;
+use aftercommit_queue::topology::{Inspection, unbound};
 
 use super::claim::messages_of;
 use super::client::{Client, text};
@@ -32,18 +32,13 @@ pub(super) async fn inspect(client: &Client, subscription: &Subscription) -> Res
         "SELECT exchange, key FROM aftercommit_queue_queues LEFT JOIN aftercommit_queue_routes ON queue = name WHERE name = {}",
         text(&subscription.source)
     );
-    let routes: Vec<(Option<String>, Option<String>)> =
+    let rows: Vec<(Option<String>, Option<String>)> =
         unless_unmigrated(client.read("reading a queue's routes", &sql).await)?;
-    let is_bound = |binding: &Binding| {
-        if binding.from.is_empty() {
-            return binding.key == subscription.source;
-        }
-        let of_exchange = routes.iter().filter(|(exchange, _)| exchange.as_ref() == Some(&binding.from));
-        of_exchange.filter_map(|(_, key)| key.as_ref()).any(|key| *key == binding.key || key == Binding::ALL)
-    };
-    let unbound = subscription.bindings.iter().filter(|binding| !is_bound(binding)).cloned().collect();
+    let source = !rows.is_empty();
+    let routes: Vec<_> =
+        rows.into_iter().filter_map(|(exchange, key)| Some(Binding::new(exchange?, key?))).collect();
     // No queue holds dead letters, so none can be missing.
-    Ok(Inspection { source: !routes.is_empty(), dead_letters: true, unbound })
+    Ok(Inspection { source, dead_letters: true, unbound: unbound(subscription, &routes) })
 }
 
 /// The range of the unacknowledged messages. Returns `None` if the queue does not exist.

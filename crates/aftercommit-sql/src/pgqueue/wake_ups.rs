@@ -17,7 +17,7 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(4);
 
 pub(super) struct WakeUps {
     shared: Arc<Shared>,
-    /// The first source starts it.
+    /// Its first user starts it.
     listener: OnceLock<JoinHandle<()>>,
 }
 
@@ -25,6 +25,8 @@ struct Shared {
     pool: PgPool,
     notifier: PgNotifier,
     channels: [watch::Sender<u64>; CHANNELS],
+    /// Whether the URL leads to a transaction pooler. `None` until the listener has connected.
+    is_pooled: watch::Sender<Option<bool>>,
 }
 
 impl WakeUps {
@@ -32,17 +34,35 @@ impl WakeUps {
         let notifier =
             PgNotifier::new(schema, "aftercommit_queue_messages").with_batch_interval(BATCH_INTERVAL);
         let channels = std::array::from_fn(|_| watch::Sender::new(0));
-        Self { shared: Arc::new(Shared { pool, notifier, channels }), listener: OnceLock::new() }
+        let is_pooled = watch::Sender::new(None);
+        Self { shared: Arc::new(Shared { pool, notifier, channels, is_pooled }), listener: OnceLock::new() }
     }
 
     pub(super) fn subscribe(&self, queue: &str) -> watch::Receiver<u64> {
+        self.start_listener();
+        self.shared.channels[channel(queue)].subscribe()
+    }
+
+    fn start_listener(&self) {
         self.listener.get_or_init(|| {
             let shared = Arc::clone(&self.shared);
             tokio::spawn(async move {
-                shared.notifier.listen(&shared.pool, &|subjects| shared.wake(subjects)).await
+                let wake = |subjects| {
+                    shared.is_pooled.send_if_modified(|known| known.replace(false).is_none());
+                    shared.wake(subjects);
+                };
+                // It wakes the sources as soon as it listens, and returns only behind a pooler.
+                shared.notifier.listen(&shared.pool, &wake).await;
+                shared.is_pooled.send_replace(Some(true));
             })
         });
-        self.shared.channels[channel(queue)].subscribe()
+    }
+
+    /// Whether the URL leads to a transaction pooler. It waits until the listener has connected.
+    pub(super) async fn is_pooled(&self) -> bool {
+        self.start_listener();
+        let mut is_pooled = self.shared.is_pooled.subscribe();
+        is_pooled.wait_for(Option::is_some).await.is_ok_and(|known| *known == Some(true))
     }
 
     /// It is not behind a transaction pooler.

@@ -10,6 +10,7 @@ mod declare;
 mod inspect;
 mod migrate;
 mod publish;
+mod retire;
 mod settle;
 
 pub(crate) use claim::{ClaimRows, ClaimedRow, Renew, ResetClock};
@@ -17,6 +18,7 @@ pub(crate) use declare::Declare;
 pub(crate) use inspect::{QueueStatus, depth, has_other_tables, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::Publish;
+pub(crate) use retire::{Retire, Unbind};
 pub(crate) use settle::{Ack, Release, WriteProbe};
 
 pub use inspect::Depth;

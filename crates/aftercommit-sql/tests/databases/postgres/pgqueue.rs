@@ -227,6 +227,45 @@ async fn one_odd_message_does_not_fail_its_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn running_publisher_follows_odd_patterns_as_they_are_bound_and_unbound() {
+    let sandbox = shared_sandbox().await;
+    let queue = connect_to(&sandbox, "").await;
+    let publisher = queue.publisher().await.unwrap();
+    // A backtracking matcher would try every division of the key among these wildcards.
+    let many_wildcards = ("#.a.".repeat(40) + "b", "a.".repeat(120) + "b");
+    let quotes = (r#"{"it's",\}.*"#.to_owned(), r#"{"it's",\}.b"#.to_owned());
+    for (pattern, key) in [many_wildcards, quotes] {
+        let audit = Subscription::new("audit", "audit").unwrap().with_binding("orders", pattern);
+        let is_routed = async |key: &str| match send(
+            &*publisher,
+            Destination::new("orders").with_routing_key(key),
+            Message::new(""),
+        )
+        .await
+        {
+            Err(PublishError::Unroutable { .. }) => false,
+            sent => sent.map(|_| true).unwrap(),
+        };
+        queue.declare(&audit).await.unwrap();
+        assert!(is_routed(&key).await && !is_routed(&format!("{key}.c")).await, "{key}");
+        queue.unbind(&audit, &audit.bindings[0]).await.unwrap();
+        assert!(!is_routed(&key).await, "{key}");
+    }
+    assert_eq!(count(&sandbox, "SELECT count(*) FROM {s}.aftercommit_queue_messages").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retiring_deletes_a_backlog_that_needs_several_statements() {
+    let sandbox = shared_sandbox().await;
+    let queue = declared(&sandbox, "").await;
+    let backlog = "INSERT INTO {s}.aftercommit_queue_messages (queue, position, envelope) \
+        SELECT 'orders.shipping', generate_series(1, 10001), ''";
+    sandbox.execute(backlog).await.unwrap();
+    queue.retire(&orders()).await.unwrap();
+    assert_eq!(count(&sandbox, "SELECT count(*) FROM {s}.aftercommit_queue_messages").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn broker_closes_only_without_a_publisher_or_a_queue_that_stays() {
     let sandbox = shared_sandbox().await;
     let queue = declared(&sandbox, "").await;

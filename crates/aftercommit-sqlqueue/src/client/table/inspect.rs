@@ -2,7 +2,7 @@
 
 use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{Binding, Subscription};
-use aftercommit_queue::topology::{Inspection, dead_letter_queue};
+use aftercommit_queue::topology::{Inspection, dead_letter_queue, unbound};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 
@@ -85,9 +85,8 @@ pub(crate) async fn position(
 }
 
 const QUEUE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_queues WHERE name = ?1)";
-const ROUTE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_routes AS r \
-    JOIN aftercommit_queue_queues AS q ON q.id = r.queue \
-    WHERE q.name = ?1 AND r.exchange = ?2 AND r.key IN (?3, ?4))";
+const ROUTES: &str = "SELECT r.exchange, r.key FROM aftercommit_queue_routes AS r \
+    JOIN aftercommit_queue_queues AS q ON q.id = r.queue WHERE q.name = ?1";
 const SHARED: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = 'table' \
     AND name NOT LIKE 'aftercommit\\_queue\\_%' ESCAPE '\\' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\')";
 
@@ -98,24 +97,10 @@ pub(crate) async fn inspect(
     let source = sqlx::query_scalar(QUEUE).bind(&subscription.source).fetch_one(&mut *conn).await?;
     let dead = dead_letter_queue(subscription);
     let dead_letters = sqlx::query_scalar(QUEUE).bind(dead).fetch_one(&mut *conn).await?;
-    let mut unbound = Vec::new();
-    for binding in &subscription.bindings {
-        let bound = if binding.from.is_empty() {
-            binding.key == subscription.source
-        } else {
-            sqlx::query_scalar(ROUTE)
-                .bind(&subscription.source)
-                .bind(&binding.from)
-                .bind(&binding.key)
-                .bind(Binding::ALL)
-                .fetch_one(&mut *conn)
-                .await?
-        };
-        if !bound {
-            unbound.push(binding.clone());
-        }
-    }
-    Ok(Inspection { source, dead_letters, unbound })
+    let rows: Vec<(String, String)> =
+        sqlx::query_as(ROUTES).bind(&subscription.source).fetch_all(conn).await?;
+    let routes: Vec<_> = rows.into_iter().map(|(exchange, key)| Binding::new(exchange, key)).collect();
+    Ok(Inspection { source, dead_letters, unbound: unbound(subscription, &routes) })
 }
 
 pub(crate) async fn has_other_tables(conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {

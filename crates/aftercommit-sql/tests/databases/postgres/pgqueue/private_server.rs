@@ -2,11 +2,12 @@
 
 use std::process::Command;
 
-use aftercommit_core::{Broker as _, Destination, Message, PublishError, Severity};
+use aftercommit_core::{Broker as _, Destination, Message, PublishError, Severity, Subscription};
 use aftercommit_sql::pgqueue::{Config, PgQueue, migration_sql};
 use sqlx::{Connection as _, PgConnection};
-use test_servers::services::postgres::{Node, NodeOptions, psql};
-use test_support::broker::{send, take};
+use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown, psql};
+use test_support::broker::{TIMEOUT, send, take};
+use test_support::until::until;
 
 use super::super::grants::grantees;
 use super::super::lose_standby;
@@ -101,4 +102,50 @@ async fn restored_dump_continues_with_its_leased_and_waiting_messages() {
     assert!(!copy.identity().differs_from(&queue.identity()));
     publish(&*copy.publisher().await.unwrap(), 1500..1600).await;
     assert_eq!(consume(&mut copy.source(&orders()).await.unwrap(), 200).await, Vec::from_iter(1400..1600));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_queue_keeps_its_readers_across_a_restart_until_its_last_source_closes() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let queue = connect(&node.url()).await;
+    let orders = orders();
+    let returns = Subscription::topic("shipping", "returns").unwrap();
+    queue.declare(&orders).await.unwrap();
+    queue.declare(&returns).await.unwrap();
+    let first = queue.source(&orders).await.unwrap();
+    let _second = queue.source(&orders).await.unwrap();
+    let of_returns = queue.source(&returns).await.unwrap();
+    let is =
+        async |subscription, expected| queue.has_readers(subscription).await.ok() == Some(Some(expected));
+    until("both queues are read", TIMEOUT, || async { is(&orders, true).await && is(&returns, true).await })
+        .await;
+
+    first.close().await.unwrap();
+    of_returns.close().await.unwrap();
+    until("one queue is not read", TIMEOUT, || is(&returns, false)).await;
+    assert!(is(&orders, true).await);
+
+    node.restart(Shutdown::Immediate).unwrap();
+    until("the reader is shown again", TIMEOUT, || is(&orders, true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_behind_a_transaction_pooler_are_unknown_and_leave_no_lock() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let pooler = Pooler::start(&node, 4).unwrap();
+    let pooled = connect(&pooler.url()).await;
+    pooled.declare(&orders()).await.unwrap();
+    let mut source = pooled.source(&orders()).await.unwrap();
+    assert_eq!(pooled.has_readers(&orders()).await.unwrap(), None);
+    publish(&*pooled.publisher().await.unwrap(), 0..1).await;
+    assert_eq!(consume(&mut source, 1).await, [0]);
+    source.close().await.unwrap();
+
+    let direct = connect(&node.url()).await;
+    assert_eq!(direct.has_readers(&orders()).await.unwrap(), Some(false));
+    let _source = direct.source(&orders()).await.unwrap();
+    until("the direct reader is shown", TIMEOUT, || async {
+        pooled.has_readers(&orders()).await.unwrap() == Some(true)
+    })
+    .await;
 }
