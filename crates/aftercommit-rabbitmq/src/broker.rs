@@ -2,8 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message, Outgoing,
-    Publisher, Source, SourceState, Subscription,
+    Binding, BoxFuture, Broker, BrokerError, BrokerIdentity, Destination, Finding, History, Message,
+    Outgoing, Publisher, Source, SourceState, Subscription,
 };
 use async_trait::async_trait;
 use tokio::task::spawn_blocking;
@@ -85,6 +85,18 @@ impl Broker for RabbitMq {
 
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         topology::declare(&self.config, subscription).await
+    }
+
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        topology::unbind(&self.config, &subscription.source, binding).await
+    }
+
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        topology::retire(&self.config, subscription).await
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        topology::has_readers(&self.settings, &subscription.source).await
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {

@@ -11,6 +11,7 @@ mod inspect;
 mod order;
 mod permissions;
 mod replicas;
+mod retire;
 mod settings;
 mod tier;
 
@@ -24,9 +25,10 @@ use crate::message::{Unsendable, short};
 pub(crate) use check::check;
 pub(crate) use declare::declare;
 pub(crate) use delivery_limit::DeliveryLimit;
-pub(crate) use depth::{ready, state};
+pub(crate) use depth::{has_readers, ready, state};
 pub(crate) use order::OrderMode;
 pub(crate) use replicas::lost_majority;
+pub(crate) use retire::{retire, unbind};
 pub(crate) use settings::QueueSettings;
 pub(crate) use tier::tier_queue;
 

@@ -45,9 +45,22 @@ impl<'a> Api<'a> {
             path.push('/');
             path.push_str(&escaped(name));
         }
+        self.fetch(&path)
+    }
+
+    /// The names of the first 500 queues that contain `part`.
+    pub(super) fn queue_names(&self, part: &str) -> Result<Vec<String>, BrokerError> {
+        let query = format!("page=1&page_size=500&disable_stats=true&name={}", escaped(part));
+        let url = format!("{}/api/queues/{}?{query}", self.management.base, escaped(self.vhost));
+        let page = self.fetch(&url)?.unwrap_or_default();
+        let queues = page["items"].as_array().into_iter().flatten();
+        Ok(queues.filter_map(|queue| queue["name"].as_str()).map(str::to_owned).collect())
+    }
+
+    fn fetch(&self, url: &str) -> Result<Option<Value>, BrokerError> {
         let Management { user, password, .. } = self.management;
         let login = BASE64_STANDARD.encode(format!("{user}:{}", password.expose()));
-        let response = self.agent.get(path).header("authorization", format!("Basic {login}")).call();
+        let response = self.agent.get(url).header("authorization", format!("Basic {login}")).call();
         let mut response =
             response.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))?;
         match response.status().as_u16() {

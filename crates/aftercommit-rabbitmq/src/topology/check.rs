@@ -10,9 +10,7 @@ use lapin::types::FieldTable;
 
 use super::findings::{Queue, overridable, without_policies};
 use super::tier::tiers;
-use super::{
-    DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name, order,
-};
+use super::{DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, inspect, name, order};
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{PRODUCT, code, operation_failed, reason, reply_code};
@@ -25,7 +23,7 @@ pub(crate) async fn check(
     let (config, source) = (&settings.config, &subscription.source);
     let client = Client::open(config, "check").await?;
     let major = client.captured().server_major();
-    let found = over_amqp(config, &client, subscription).await;
+    let found = over_amqp(settings, &client, subscription).await;
     client.close(None).await;
     let mut findings = found?;
     let place = format!("queue {source}");
@@ -111,10 +109,11 @@ fn not_inspected(
 
 /// Checks that the queues and exchanges exist, which is all that a passive declare shows.
 async fn over_amqp(
-    config: &Config,
+    settings: &QueueSettings,
     client: &Client,
     subscription: &Subscription,
 ) -> Result<Vec<Finding>, BrokerError> {
+    let config = &settings.config;
     let mut findings = Vec::new();
     let (dead, tiers) = (dead_letter_queue(subscription), tiers(subscription)?);
     let mut queues = vec![(&subscription.source, "nothing can be consumed")];
@@ -124,11 +123,8 @@ async fn over_amqp(
     let waiting = "failed messages cannot move to this retry tier and stay in the source queue";
     queues.extend(tiers.iter().map(|tier| (&tier.queue, waiting)));
     for (queue, consequence) in queues {
-        let name = name(queue, "the queue's name")?;
-        let declared =
-            client.on_channel(config, async |channel| declare_passive(channel, &name).await.map(drop));
-        let place = format!("queue {queue}");
-        findings.extend(missing(config, &place, consequence, declared.await?)?);
+        let declared = settings.look_up(client, queue).await?.map(drop);
+        findings.extend(missing(config, &format!("queue {queue}"), consequence, declared)?);
     }
     let mut exchanges: Vec<_> = subscription.bindings.iter().map(|binding| &binding.from).collect();
     exchanges.sort();

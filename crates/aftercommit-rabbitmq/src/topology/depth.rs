@@ -1,6 +1,7 @@
-//! Looks up a queue, and counts the messages that it has not delivered yet.
+//! Looks up a queue, and counts its consumers and the messages that it has not delivered yet.
 
 use aftercommit_core::{BrokerError, SourceState};
+use lapin::Queue;
 
 use super::admin::queue_json;
 use super::replicas::has_leader;
@@ -40,13 +41,32 @@ pub(crate) async fn ready(settings: &QueueSettings, queue: &str) -> Result<Optio
 
 /// A queue has no identity, and a new one is always read from its start. Cancel safe.
 pub(crate) async fn state(settings: &QueueSettings, queue: &str) -> Result<SourceState, BrokerError> {
-    let config = &settings.config;
-    let name = name(queue, "the queue's name")?;
-    let client = Client::open(config, "lookup").await?;
-    let declared = client.on_channel(config, async |channel| declare_passive(channel, &name).await).await;
-    client.close(None).await;
-    let Err(error) = declared? else { return Ok(SourceState::Present) };
+    let Err(error) = look_up(settings, queue).await? else { return Ok(SourceState::Present) };
     // A classic queue whose node is down has the same code. The management API still lists it.
-    let is_missing = reply_code(&error) == Some(code::NOT_FOUND) && queue_json(config, queue).await.is_none();
+    let is_missing =
+        reply_code(&error) == Some(code::NOT_FOUND) && queue_json(&settings.config, queue).await.is_none();
     Ok(if is_missing { SourceState::Missing } else { SourceState::Unknown })
+}
+
+/// The management API is no fallback, because its statistics still count a consumer for seconds after it has left. Cancel safe.
+pub(crate) async fn has_readers(settings: &QueueSettings, queue: &str) -> Result<Option<bool>, BrokerError> {
+    let error = match look_up(settings, queue).await? {
+        Ok(declared) => return Ok(Some(declared.consumer_count() > 0)),
+        Err(error) => error,
+    };
+    match reply_code(&error) {
+        Some(code::NOT_FOUND) => Ok(Some(false)),
+        Some(code::ACCESS_REFUSED | code::RESOURCE_LOCKED) => Ok(None),
+        _ => {
+            let place = || format!("queue {queue}");
+            Err(operation_failed(&settings.config.address(), place, "count the queue's consumers", error))
+        }
+    }
+}
+
+async fn look_up(settings: &QueueSettings, queue: &str) -> Result<lapin::Result<Queue>, BrokerError> {
+    let client = Client::open(&settings.config, "lookup").await?;
+    let declared = settings.look_up(&client, queue).await;
+    client.close(None).await;
+    declared
 }

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use aftercommit_core::BrokerError;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -11,10 +13,15 @@ use super::admin::queue_json;
 use super::declaration::{Declaration, Unreadable};
 use super::delivery_limit::DeliveryLimit;
 use super::findings::Queue;
-use super::name;
 use super::order::OrderMode;
+use super::{declare_passive, name};
 use crate::client::Client;
 use crate::config::Config;
+use crate::error::{code, reply_code};
+
+/// How long a denied lookup is not repeated. The broker and lapin log an error for each, and a relay looks up other services' queues
+/// several times a minute.
+const DENIAL_LIFETIME: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Default)]
 struct Remembered {
@@ -22,6 +29,7 @@ struct Remembered {
     declaration: Option<Declaration>,
     expects_order: bool,
     is_denied: bool,
+    denied_lookup: Option<(Instant, lapin::Error)>,
     /// Applies while the management API is unavailable.
     limit: Option<DeliveryLimit>,
     /// Applies while the queue's arguments cannot be read.
@@ -38,6 +46,28 @@ pub(crate) struct QueueSettings {
 impl QueueSettings {
     pub(crate) fn new(config: Arc<Config>) -> Self {
         Self { config, queues: Arc::default() }
+    }
+
+    /// Declares the queue passively, unless that was denied recently.
+    pub(super) async fn look_up(
+        &self,
+        client: &Client,
+        queue: &str,
+    ) -> Result<lapin::Result<lapin::Queue>, BrokerError> {
+        if let Some((at, error)) = self.remembered(queue, |known| known.denied_lookup.clone())
+            && at.elapsed() < DENIAL_LIFETIME
+        {
+            return Ok(Err(error));
+        }
+        let name = name(queue, "the queue's name")?;
+        let declared =
+            client.on_channel(&self.config, async |channel| declare_passive(channel, &name).await).await?;
+        if let Err(error) = &declared
+            && reply_code(error) == Some(code::ACCESS_REFUSED)
+        {
+            self.remembered(queue, |known| known.denied_lookup = Some((Instant::now(), error.clone())));
+        }
+        Ok(declared)
     }
 
     /// Sets whether the first read of the queue begins with a single active consumer.

@@ -17,7 +17,18 @@ pub(super) struct Tier {
 
 /// The name includes the delay, because a queue's arguments cannot be changed: each delay needs its own queue.
 pub(crate) fn tier_queue(subscription: &Subscription, delay: Duration) -> String {
-    format!("{}.{}.retry.{}", subscription.source, subscription.consumer, format_delay(millis(delay)))
+    format!("{}{}", tier_prefix(subscription), format_delay(millis(delay)))
+}
+
+pub(super) fn tier_prefix(subscription: &Subscription) -> String {
+    format!("{}.{}.retry.", subscription.source, subscription.consumer)
+}
+
+/// Recognises a tier of any retry policy by its name.
+pub(super) fn is_tier(subscription: &Subscription, queue: &str) -> bool {
+    let Some(delay) = queue.strip_prefix(&tier_prefix(subscription)) else { return false };
+    let unit = delay.trim_start_matches(|c: char| c.is_ascii_digit());
+    unit.len() < delay.len() && matches!(unit, "h" | "min" | "s" | "ms")
 }
 
 /// The tiers that the subscription needs. The broker drains any others into the source by itself.

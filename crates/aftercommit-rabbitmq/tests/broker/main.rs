@@ -12,6 +12,7 @@ mod raw;
 mod read_only;
 mod replicas;
 mod restarts;
+mod retire;
 mod source;
 mod standby;
 mod support;
