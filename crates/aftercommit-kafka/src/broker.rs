@@ -99,6 +99,14 @@ impl Broker for Kafka {
         topology::declare(&self.config, subscription).await
     }
 
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        topology::retire(&self.config, subscription).await
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        topology::has_readers(&self.config, subscription).await
+    }
+
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         topology::check(&self.config, subscription).await
     }
@@ -110,7 +118,11 @@ impl Broker for Kafka {
     }
 
     async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
-        topology::state(&self.config, &subscription.source).await
+        match topology::state(&self.config, &subscription.source).await {
+            // A relay also asks for the sources of other services.
+            Err(BrokerError::Denied { .. }) => Ok(SourceState::Unknown),
+            state => state,
+        }
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {

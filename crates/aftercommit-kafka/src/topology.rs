@@ -9,7 +9,9 @@ mod findings;
 mod history;
 mod inspect;
 mod lag;
+mod readers;
 mod replication;
+mod retire;
 mod retries;
 mod settings;
 
@@ -24,6 +26,8 @@ pub(crate) use draining::hidden_tiers;
 pub(crate) use history::{history, seek};
 pub(crate) use inspect::{exists, require_all, state};
 pub(crate) use lag::{lag, positions};
+pub(crate) use readers::has_readers;
+pub(crate) use retire::retire;
 pub(crate) use retries::{Retry, retries, retry};
 
 /// Kafka's limit for topic names.

@@ -56,6 +56,31 @@ impl Admin {
         Ok(())
     }
 
+    /// A missing topic is no error.
+    pub(super) fn delete_topic(&self, topic: &str) -> Result<(), BrokerError> {
+        match self.client.delete_topic(topic) {
+            Ok(()) | Err(KafkaError::AdminOp(Code::UnknownTopicOrPartition)) => Ok(()),
+            Err(error) => Err(self.not_deleted(&place(topic), "delete a topic", error)),
+        }
+    }
+
+    /// Deletes a group with its offsets. Returns `false` if it remains because it has members. A missing group is no error.
+    pub(super) fn delete_group(&self, group: &str) -> Result<bool, BrokerError> {
+        match self.client.delete_group(group) {
+            Ok(()) | Err(KafkaError::AdminOp(Code::GroupIdNotFound)) => Ok(true),
+            Err(KafkaError::AdminOp(Code::NonEmptyGroup)) => Ok(false),
+            Err(error) => Err(self.not_deleted(&format!("group {group}"), "delete a group", error)),
+        }
+    }
+
+    fn not_deleted(&self, place: &str, action: &'static str, error: KafkaError) -> BrokerError {
+        let mut error = broker_error(&self.address, place, action, error);
+        if let BrokerError::Denied { reason, .. } = &mut error {
+            *reason = format!("{reason}; allow this user Delete on {place}");
+        }
+        error
+    }
+
     /// Deletes the records of a partition below an offset.
     pub(crate) fn delete_records(&self, topic: &str, partition: i32, below: i64) -> Result<(), BrokerError> {
         let deleted = self.client.delete_records(topic, partition, below);

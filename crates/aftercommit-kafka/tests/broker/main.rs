@@ -13,6 +13,7 @@ mod readiness;
 mod records;
 mod redelivery;
 mod retention;
+mod retire;
 mod settings;
 mod start;
 mod support;

@@ -10,8 +10,8 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DescribeConfigsRequest, MetadataRequest,
-    MetadataResponse,
+    BrokerId, CreateTopicsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::admin::{NewTopic, ResourceSpecifier, TopicReplication};
@@ -83,6 +83,24 @@ impl Requests for Direct {
             .collect())
     }
 
+    fn delete_topic(&self, topic: &str) -> KafkaResult<()> {
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![text(topic).into()])
+            .with_timeout_ms(self.0.timeout_ms());
+        let response = self.connect(None, |metadata| Some(metadata.controller_id))?.send(&request, 1..=3)?;
+        accepted(response.responses.first().ok_or(KafkaError::Canceled)?.error_code)
+    }
+
+    fn delete_group(&self, group: &str) -> KafkaResult<()> {
+        let lookup = FindCoordinatorRequest::default().with_key(text(group));
+        let coordinator = self.0.bootstrap()?.send(&lookup, 0..=2)?;
+        accepted(coordinator.error_code)?;
+        let mut connection = self.0.connect(&format!("{}:{}", coordinator.host, coordinator.port))?;
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
+        let response = connection.send(&request, 0..=1)?;
+        accepted(response.results.first().ok_or(KafkaError::Canceled)?.error_code)
+    }
+
     fn delete_records(&self, topic: &str, partition: i32, below: i64) -> KafkaResult<()> {
         let leader = |metadata: &MetadataResponse| {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -96,7 +114,7 @@ impl Requests for Direct {
         let response = self.connect(Some(topic), leader)?.send(&request, 0..=1)?;
         let result =
             response.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or(KafkaError::Canceled)?;
-        refusal(result.error_code).map_or(Ok(()), |code| Err(KafkaError::AdminOp(code)))
+        accepted(result.error_code)
     }
 
     fn describe(&self, of: ResourceSpecifier<'_>) -> KafkaResult<Settings> {
@@ -111,14 +129,16 @@ impl Requests for Direct {
         let request =
             DescribeConfigsRequest::default().with_resources(vec![resource.with_configuration_keys(None)]);
         let result = connection.send(&request, 1..=2)?.results.pop().ok_or(KafkaError::Canceled)?;
-        if let Some(code) = refusal(result.error_code) {
-            return Err(KafkaError::AdminOp(code));
-        }
+        accepted(result.error_code)?;
         let entries = result.configs.iter();
         Ok(Settings::new(
             entries.map(|entry| (entry.name.to_string(), entry.value.as_ref().map(StrBytes::to_string))),
         ))
     }
+}
+
+fn accepted(code: i16) -> KafkaResult<()> {
+    refusal(code).map_or(Ok(()), |code| Err(KafkaError::AdminOp(code)))
 }
 
 fn text(text: &str) -> StrBytes {

@@ -37,6 +37,14 @@ impl Requests for Library {
         Ok(results.into_iter().filter_map(Result::err).collect())
     }
 
+    fn delete_topic(&self, topic: &str) -> KafkaResult<()> {
+        only_result(self.runtime.block_on(self.client.delete_topics(&[topic], &self.options))?)
+    }
+
+    fn delete_group(&self, group: &str) -> KafkaResult<()> {
+        only_result(self.runtime.block_on(self.client.delete_groups(&[group], &self.options))?)
+    }
+
     fn delete_records(&self, topic: &str, partition: i32, below: i64) -> KafkaResult<()> {
         let mut offsets = TopicPartitionList::new();
         offsets.add_partition_offset(topic, partition, Offset::Offset(below))?;
@@ -50,4 +58,9 @@ impl Requests for Library {
             results.into_iter().next().ok_or(KafkaError::Canceled)?.map_err(KafkaError::AdminOp)?;
         Ok(Settings::new(resource.entries.into_iter().map(|entry| (entry.name, entry.value))))
     }
+}
+
+fn only_result(mut results: Vec<Result<String, (String, Code)>>) -> KafkaResult<()> {
+    let result = results.pop().ok_or(KafkaError::Canceled)?;
+    result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code))
 }

@@ -9,6 +9,10 @@ pub(super) trait Requests {
     /// Returns the topics that were not created, with the reasons.
     fn create_topics(&self, topics: &[NewTopic<'_>]) -> KafkaResult<Vec<(String, Code)>>;
 
+    fn delete_topic(&self, topic: &str) -> KafkaResult<()>;
+
+    fn delete_group(&self, group: &str) -> KafkaResult<()>;
+
     fn delete_records(&self, topic: &str, partition: i32, below: i64) -> KafkaResult<()>;
 
     fn describe(&self, of: ResourceSpecifier<'_>) -> KafkaResult<Settings>;

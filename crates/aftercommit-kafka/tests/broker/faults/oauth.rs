@@ -73,6 +73,13 @@ async fn every_client_authenticates_with_renewed_tokens() {
     dead_letters.close().await.unwrap();
     assert_eq!(block_in_place(|| operator.ends("orders.tester.dead")).unwrap()[&0].first, 1);
 
+    broker.retire(&subscription).await.unwrap();
+    assert!(block_in_place(|| operator.committed("orders.tester", "orders")).unwrap().is_empty());
+    until("the dead letters are deleted", TIMEOUT, async || {
+        matches!(broker.dead_letters(&subscription).await, Err(BrokerError::Topology { .. }))
+    })
+    .await;
+
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, jwt(SystemTime::now() + Duration::from_secs(600)) + "\r\n").unwrap();
     let plain = format!(
