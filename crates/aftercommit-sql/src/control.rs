@@ -9,7 +9,7 @@ use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
-use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports};
+use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
 use aftercommit_inbox::driver::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use async_trait::async_trait;
@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use crate::executor::{Database, Dialect, Durability, Row, Value, list, or_null};
 use crate::facts::conditions;
 use crate::sharing::queries;
-use crate::{audit, deployments, facts};
+use crate::{audit, deployments, facts, outbox_backlog};
 
 /// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl ControlTables {
                 or_null(instance.lag.and_then(|lag| i64::try_from(lag).ok())),
                 or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
                 or_null(instance.last_error_at.map(|at| clock.at(at))),
-                text(&conditions::encode(&instance.conditions)),
+                text(&conditions::encode_instance(instance)),
             ];
             format!("({}, {}, {now}, {now})", list(key), list(status), now = clock.now)
         }));
@@ -83,7 +83,7 @@ impl ControlTables {
             [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
         format!(
             "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times}, \
-             CASE WHEN seen_at >= {overdue} THEN conditions END FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
+             conditions FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
             InstanceState::Unresponsive.as_str()
         )
     }
@@ -213,6 +213,10 @@ impl ConsumerControl for ControlTables {
         facts::read::backlogs(&*self.0).await
     }
 
+    async fn unpublished_events(&self) -> Result<Vec<UnpublishedEvents>, StoreError> {
+        outbox_backlog::by_destination(&*self.0).await
+    }
+
     async fn record_losses(
         &self,
         consumer: &ConsumerName,
@@ -248,6 +252,10 @@ impl ConsumerControl for ControlTables {
 
     async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
         deployments::forget(&*self.0, deployment).await
+    }
+
+    async fn appending_triggers(&self, tables: &[String]) -> Result<Vec<String>, StoreError> {
+        deployments::triggers::appending(&*self.0, tables).await
     }
 
     async fn begin_rebuild(
@@ -334,6 +342,6 @@ pub(crate) fn decode_instance(row: &Row) -> Instance {
     instance.last_error = row.text(5).map(str::to_owned);
     [instance.last_error_at, instance.started_at, instance.seen_at] =
         [6, 7, 8].map(|column| row.time(column));
-    instance.conditions = conditions::decode(&row.string(9));
+    conditions::decode_instance(&mut instance, &row.string(9));
     instance
 }

@@ -1,5 +1,7 @@
 //! The record of each subscription in `inbox_deployments`, and the ids to rebuild in `inbox_rebuilds`.
 
+pub(crate) mod triggers;
+
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::driver::deployment::Deployment;
 
@@ -86,8 +88,13 @@ pub(crate) async fn replace(database: &dyn Database, deployment: &Deployment) ->
 }
 
 pub(crate) async fn forget(database: &dyn Database, deployment: &Deployment) -> Result<(), StoreError> {
-    let key = list(key(deployment).map(database.dialect().text));
-    let sql = format!("DELETE FROM {{deployments}} WHERE ({KEY}) = ({key})");
+    let [consumer, broker, source] = key(deployment).map(database.dialect().text);
+    let of_source = format!("consumer_name = {consumer} AND source = {source}");
+    // A route that stayed marked as missing would make the relays republish for a later consumer of this name.
+    let sql = format!(
+        "DELETE FROM {{deployments}} WHERE {of_source} AND broker = {broker}; \
+         DELETE FROM {{routes}} WHERE {of_source} AND NOT EXISTS (SELECT 1 FROM {{deployments}} WHERE {of_source})"
+    );
     database.change("forgetting a deployment", &sql, Durability::Full).await.map(drop)
 }
 

@@ -6,7 +6,7 @@ use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
-use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports};
+use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
 use aftercommit_inbox::driver::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use async_trait::async_trait;
@@ -144,6 +144,11 @@ impl ConsumerControl for Tables {
         self.0.read("reading the status", facts::backlogs).await
     }
 
+    /// It has no outbox.
+    async fn unpublished_events(&self) -> Result<Vec<UnpublishedEvents>, StoreError> {
+        Ok(Vec::new())
+    }
+
     async fn record_losses(
         &self,
         consumer: &ConsumerName,
@@ -198,6 +203,11 @@ impl ConsumerControl for Tables {
     async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError> {
         let key = deployments::key_of(deployment);
         self.0.change_durably("forgetting a deployment", move |db| db.deployments.delete(&key)).await
+    }
+
+    /// It has no tables of an application.
+    async fn appending_triggers(&self, _: &[String]) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
     }
 
     async fn begin_rebuild(

@@ -7,9 +7,9 @@ use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::facts::{Backlogs, RecordedLoss, Reports};
+use super::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
 use crate::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, Wiring};
 
 /// The records through which consumers and operators coordinate; see
 /// [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
@@ -64,6 +64,9 @@ pub trait ConsumerControl: Send + Sync {
     /// Counts the stored messages and the unpublished events. It reads each of them, and fails as [`reports`](Self::reports) does.
     async fn backlogs(&self) -> Result<Backlogs, StoreError>;
 
+    /// Counts the unpublished events of each destination, including failed and scheduled ones. It reads each of them.
+    async fn unpublished_events(&self) -> Result<Vec<UnpublishedEvents>, StoreError>;
+
     /// Records losses durably. One that differs from a recorded one only in its last offset extends it.
     ///
     /// For the loss [of a whole source](Loss::of_source), it first marks the subscription's route as missing, if a relay of this
@@ -94,8 +97,13 @@ pub trait ConsumerControl: Send + Sync {
     /// Durably adds or replaces a record.
     async fn replace_deployment(&self, deployment: &Deployment) -> Result<(), StoreError>;
 
-    /// Deletes the record of a retired source.
+    /// Deletes the record of a retired source, together with the relays' checks of its route. Those stay if the consumer has a source
+    /// of the same name on another broker.
     async fn forget_deployment(&self, deployment: &Deployment) -> Result<(), StoreError>;
+
+    /// Describes each trigger that would append or schedule events when these tables are emptied or filled, and each for which this
+    /// user cannot rule that out. Each description is one clause.
+    async fn appending_triggers(&self, tables: &[String]) -> Result<Vec<String>, StoreError>;
 
     /// Begins a rebuild of a paused consumer in one transaction, and returns the number of its inbox records.
     ///
@@ -206,6 +214,8 @@ pub struct Instance {
     pub seen_at: Option<OffsetDateTime>,
     /// What it observes. An unresponsive instance has none.
     pub conditions: Vec<Condition>,
+    /// What its program handles and binds.
+    pub wiring: Wiring,
 }
 
 impl Instance {

@@ -1,5 +1,7 @@
 //! The record of deployments, and the database's part in a rebuild.
 
+mod triggers;
+
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
@@ -18,6 +20,7 @@ use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 
 on_each_database!(
     with_model[record_is_added_once_and_then_only_replaced_or_forgotten],
+    route_is_forgotten_with_the_last_record_of_its_source,
     rebuild_resets_tables_and_inbox_together_or_not_at_all,
     only_messages_that_are_new_in_a_rebuild_append_events,
     outbox_calls_and_statements_change_nothing_in_a_rebuild,
@@ -41,6 +44,22 @@ async fn record_is_added_once_and_then_only_replaced_or_forgotten<S: Store>(data
     store.forget_deployment(&other).await.unwrap();
     assert_eq!(store.deployments().await.unwrap(), std::slice::from_ref(&started));
     assert_eq!(started.stage, Stage::Started);
+}
+
+async fn route_is_forgotten_with_the_last_record_of_its_source<S: ProducerStore>(database: &Database<S>) {
+    let store = database.store.consumer_control();
+    let outbox = database.store.new_outbox();
+    let route = billing_orders();
+    let records = ["kafka", "pgqueue"]
+        .map(|broker| Deployment::stored("billing".into(), broker.into(), "orders".into(), ""));
+    for record in &records {
+        store.add_deployment(record).await.unwrap();
+    }
+    outbox.record_missing(&route, None).await.unwrap();
+    for (record, is_kept) in records.iter().zip([true, false]) {
+        store.forget_deployment(record).await.unwrap();
+        assert_eq!(outbox.route(&route).await.unwrap().is_some(), is_kept);
+    }
 }
 
 /// Creates a table with one row, and returns its name.
