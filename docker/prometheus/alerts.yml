@@ -51,7 +51,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.consumer }} has no running instance on {{ $labels.source }}"
-          description: Start one. If the source is retired, run aftercommit inbox forget.
+          description: Start one. If the source is no longer needed, run aftercommit consumer retire.
+      # Longer than a first deploy takes after its migration.
+      - alert: AftercommitNeverStarted
+        expr: max by (consumer, source) (aftercommit_finding{kind="never_started"})
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} was declared on {{ $labels.source }}, and has not started"
+          description: Its queue grows. Deploy it, or run aftercommit consumer retire.
       - alert: AftercommitNoRelay
         expr: max by (job) (aftercommit_finding{kind="no_relay"})
         for: 5m
@@ -134,15 +142,15 @@ groups:
         annotations:
           summary: "No instance of {{ $labels.consumer }} takes some of its stored messages"
           description: Run aftercommit status for the cause and the fix.
-      # The second part is for a Deduplicator, which sends no heartbeats.
+      # A relay's finding has no consumer. The second part is for a Deduplicator, which sends no heartbeats.
       - alert: AftercommitRetentionBlocked
         expr: max by (consumer) (aftercommit_finding{kind="retention_blocked"})
           or max by (consumer) (aftercommit_retention_blocked{product="none"}) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The inbox of {{ $labels.consumer }} is not pruned"
-          description: Its log gives the reason, and aftercommit inbox stats lists its sources.
+          summary: "The {{ with $labels.consumer }}inbox of {{ . }}{{ else }}outbox{{ end }} is not pruned"
+          description: Run aftercommit status for the reason, or read the log.
       - alert: AftercommitOutboxDelayed
         expr: max by (job) (aftercommit_finding{kind="outbox_delayed"})
         for: 9m

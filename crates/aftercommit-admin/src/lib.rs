@@ -26,6 +26,8 @@ mod events;
 mod operation;
 mod rebuild;
 mod recording;
+mod retire;
+mod source_records;
 pub mod status;
 mod text;
 mod trace;
@@ -48,6 +50,7 @@ use time::OffsetDateTime;
 
 pub use operation::{Operation, Operator};
 pub use rebuild::Rebuild;
+pub use retire::Retire;
 
 /// Describes an error in one line, and gives specific advice if there is any.
 pub type Explain = fn(&StoreError) -> (String, Option<&'static str>);

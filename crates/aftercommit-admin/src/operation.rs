@@ -10,8 +10,8 @@ use aftercommit_outbox::admin::{OutboxFilter, Status};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::Rebuild;
 use crate::events::EventAction;
+use crate::{Rebuild, Retire};
 
 /// Who makes a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,8 @@ pub enum Operation<'a> {
     ForgetRelays,
     /// Rebuilds a consumer's tables.
     Rebuild(&'a Rebuild),
+    /// Retires a consumer, or one of its sources.
+    Retire(&'a Retire),
 }
 
 impl Operation<'_> {
@@ -97,7 +99,15 @@ impl Operation<'_> {
                 format!("losses of {consumer}: {}", ranges.join("; "))
             }
             Self::ForgetRelays => "the relays that are not running".to_owned(),
-            Self::Rebuild(Rebuild { consumer, tables, .. }) => format!("tables {tables:?} of {consumer}"),
+            Self::Rebuild(Rebuild { consumer, tables, allows_triggers, .. }) => {
+                let triggers = if *allows_triggers { ", allowing triggers" } else { "" };
+                format!("tables {tables:?} of {consumer}{triggers}")
+            }
+            Self::Retire(Retire { consumer, source, discards }) => {
+                let source = condition("source", source.as_ref());
+                let messages = if *discards { ", discarding its messages" } else { "" };
+                format!("consumer {consumer}{source}{messages}")
+            }
         }
     }
 
@@ -119,6 +129,7 @@ impl Operation<'_> {
             Self::Forget(..) | Self::ForgetRelays => ("forget", None),
             Self::Acknowledge(..) => ("acknowledge", None),
             Self::Rebuild(_) => ("rebuild", None),
+            Self::Retire(_) => ("retire", None),
         };
         let mut change = Change::default();
         (change.operator, change.origin) = (operator.name.clone(), operator.origin.to_owned());

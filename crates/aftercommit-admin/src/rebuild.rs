@@ -30,13 +30,16 @@ pub struct Rebuild {
     pub tables: Vec<String>,
     /// How long to wait for its instances to pause. Default: 2 min.
     pub timeout: Duration,
+    /// Confirms the rebuild although a trigger would append or schedule events again, or the database does not show whether one would.
+    /// Default: `false`.
+    pub allows_triggers: bool,
 }
 
 impl Rebuild {
     /// Describes a rebuild with the default timeout.
     #[must_use]
     pub const fn new(consumer: ConsumerName, tables: Vec<String>) -> Self {
-        Self { consumer, tables, timeout: Duration::from_mins(2) }
+        Self { consumer, tables, timeout: Duration::from_mins(2), allows_triggers: false }
     }
 }
 
@@ -77,7 +80,9 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn check_rebuild(&self, broker: &dyn Broker, rebuild: &Rebuild) -> Result<(), RebuildError> {
-        Plan::new(self, broker, rebuild).await.map(drop)
+        Plan::new(self, broker, rebuild).await?;
+        // Last, so that nobody confirms a rebuild that is refused anyway.
+        plan::check_triggers(self, rebuild).await
     }
 
     /// Empties a consumer's tables and has it handle all messages again, completes the recording, and returns the number of
@@ -99,7 +104,8 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// [`RebuildError::Refused`] unless every source still has its first message, and for a lease handler.
+    /// [`RebuildError::Refused`] unless every source still has its first message, for a lease handler, and for a
+    /// [trigger](Rebuild::allows_triggers) that appends events.
     ///
     /// # Cancel safety
     /// If cancelled, the consumer may stay paused. Resuming it and repeating the call are both safe.

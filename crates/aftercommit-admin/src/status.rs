@@ -53,7 +53,7 @@ impl Status {
     /// `planned` are about to start, so their consumers' other sources are unread.
     pub(crate) fn before_start(reports: &Reports, backlogs: &Backlogs, planned: &[Subscription]) -> Self {
         let mut findings = [
-            instances::evaluate(reports),
+            instances::evaluate(reports, planned),
             messages::evaluate(reports, backlogs, planned),
             outbox::evaluate(reports, backlogs),
             unreadable(reports, backlogs),

@@ -1,8 +1,9 @@
-//! `consumer list`, `pause`, `resume` and `rebuild`.
+//! `consumer list`, `pause`, `resume`, `rebuild` and `retire`.
 
 pub(crate) mod known;
 mod list;
 mod rebuild;
+mod retire;
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,11 @@ pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CommandError> {
     let (url, config) = target.connection.resolve()?;
     let store = target.store.with_config(config.as_ref());
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
-    let role = if matches!(command, ConsumerCommand::List(_)) { Role::Reader } else { Role::Operator };
+    let role = match command {
+        ConsumerCommand::List(_) => Role::Reader,
+        ConsumerCommand::Retire(args) if args.dry_run => Role::Reader,
+        _ => Role::Operator,
+    };
     let access = Access { url: &url, store: &store, label: LABEL, role, failed };
     access
         .run("closing the database", async |admin, stop| {
@@ -44,6 +49,10 @@ async fn execute(
     stop: &CancellationToken,
 ) -> Result<u8, CommandError> {
     let stored = match consumer {
+        // It selects by the records alone, and explains an unknown name itself.
+        Some(name) if let ConsumerCommand::Retire(args) = command => {
+            return retire::run(args, name, admin).await;
+        }
         Some(name) => Some(ConsumerName::new(known::stored_name(admin, name.as_str()).await)?),
         None => None,
     };
@@ -63,7 +72,7 @@ async fn execute(
         (ConsumerCommand::Pause(args), Some(consumer)) => pause(args, consumer, admin).await,
         (ConsumerCommand::Resume(target), Some(consumer)) => resume(target, consumer, admin).await,
         (ConsumerCommand::Rebuild(args), Some(consumer)) => rebuild::run(args, consumer, admin).await,
-        (_, None) => {
+        (ConsumerCommand::Retire(_), _) | (_, None) => {
             Err(CommandError::Usage("no consumer is named; pass --consumer NAME or --config FILE".to_owned()))
         }
     }

@@ -54,6 +54,22 @@ impl Plan {
     }
 }
 
+/// The outbox skips only the events that a handler appends through it.
+pub(super) async fn check_triggers(admin: &Admin, rebuild: &Rebuild) -> Result<(), RebuildError> {
+    if rebuild.allows_triggers {
+        return Ok(());
+    }
+    let reasons = admin.control.appending_triggers(&rebuild.tables).await?;
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(RebuildError::Refused(format!(
+        "{}; append such events in the handler instead or, if repeating them is harmless, confirm the rebuild with --allow-triggers \
+         (in Rust, Rebuild::allows_triggers)",
+        reasons.join("; ")
+    )))
+}
+
 fn refused(reason: &str) -> RebuildError {
     RebuildError::Refused(reason.to_owned())
 }

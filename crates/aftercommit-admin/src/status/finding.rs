@@ -14,7 +14,7 @@ pub enum Severity {
     Critical,
     /// Some messages are delayed or need an operator.
     Warning,
-    /// No message is affected, and no alert fires.
+    /// Nothing is wrong unless it lasts.
     Notice,
 }
 
@@ -68,7 +68,7 @@ pub enum Kind {
     MessagesBlocked,
     /// An operator or the application has paused a consumer.
     ConsumerPaused,
-    /// The inbox is not pruned.
+    /// The inbox or the outbox is not pruned.
     RetentionBlocked,
     /// An instance sends no heartbeat and was not replaced, while others run.
     UnresponsiveInstance,
@@ -82,6 +82,8 @@ pub enum Kind {
     MirrorGap,
     /// The last comparison found that a mirror's copy differs from its original.
     MirrorDiffers,
+    /// A source was declared for a consumer that has not started on it yet.
+    NeverStarted,
 }
 
 impl Kind {
@@ -118,6 +120,7 @@ impl Kind {
             Self::SourceReplaced => ("source_replaced", Warning),
             Self::MirrorGap => ("mirror_gap", Warning),
             Self::MirrorDiffers => ("mirror_differs", Critical),
+            Self::NeverStarted => ("never_started", Notice),
         }
     }
 }

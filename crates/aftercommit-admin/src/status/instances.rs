@@ -33,9 +33,14 @@ struct Subscription<'a> {
     progress: Option<&'a KnownSource>,
     /// A consumer that may be this one under a new name.
     successor: Option<&'a str>,
+    /// The sources that the consumer's running instances read.
+    current_sources: BTreeSet<&'a str>,
+    /// Whether a deployment or a report of progress names its broker.
+    has_broker: bool,
 }
 
-pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
+/// `planned` are about to start.
+pub(super) fn evaluate(reports: &Reports, planned: &[aftercommit_core::Subscription]) -> Vec<Finding> {
     let pauses = reports.pauses.as_deref().unwrap_or_default();
     let mut findings = Vec::from_iter(pauses.iter().map(paused));
     // Without the heartbeats, every source would appear to have no instance.
@@ -44,7 +49,20 @@ pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
     let mut known = BTreeSet::from_iter(instances.iter().map(|it| (&it.consumer, &it.source)));
     known.extend(activity.clone().map(|it| (&it.consumer, &it.source)));
     known.extend(sources.clone().map(|it| (&it.consumer, &it.source)));
+    for record in reports.deployments.iter().flatten() {
+        let key = (&record.consumer, &record.source);
+        let is_planned =
+            planned.iter().any(|it| it.consumer.as_str() == record.consumer && it.source == record.source);
+        if record.has_run() {
+            known.insert(key);
+        } else if !known.contains(&key) && !is_planned {
+            findings.push(never_started(&record.consumer, &record.source));
+        }
+    }
     for key @ (consumer, source) in known {
+        let of_consumer =
+            instances.iter().filter(|it| it.consumer == *consumer && it.state != InstanceState::Unresponsive);
+        let current_sources = of_consumer.map(|it| it.source.as_str()).collect();
         let own = instances.iter().filter(|it| (&it.consumer, &it.source) == key);
         let (unresponsive, running) = own.partition(|it| it.state == InstanceState::Unresponsive);
         let activity = activity.clone().filter(|it| (&it.consumer, &it.source) == key).collect();
@@ -52,6 +70,7 @@ pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
         let successor =
             reports.deployments.iter().flatten().find(|it| it.possible_originals.contains(consumer));
         let successor = successor.map(|it| it.consumer.as_str());
+        let is_recorded = reports.deployments.iter().flatten().any(|it| (&it.consumer, &it.source) == key);
         let it = Subscription {
             consumer,
             source,
@@ -61,6 +80,8 @@ pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
             activity,
             progress,
             successor,
+            current_sources,
+            has_broker: is_recorded || progress.is_some(),
         };
         // An operator's pause already says that nothing is handled.
         if !pauses.iter().any(|pause| pause.consumer == *consumer) {
@@ -96,6 +117,19 @@ fn paused(pause: &Pause) -> Finding {
     .command("consumer resume", &[])
 }
 
+/// Only a notice, because every first deploy passes through this state.
+fn never_started(consumer: &str, source: &str) -> Finding {
+    let what = format!("has not started on {source} yet, which keeps its messages until then");
+    Finding::of_consumer(
+        Kind::NeverStarted,
+        consumer,
+        &what,
+        "deploy it; if that is no longer planned, retire the source",
+    )
+    .source(source)
+    .command("consumer retire", &[("source", source)])
+}
+
 impl Subscription<'_> {
     fn finding(&self, kind: Kind, what: &str, fix: &'static str) -> Finding {
         Finding::of_consumer(kind, self.consumer, &format!("{what} on {}", self.source), fix)
@@ -119,20 +153,34 @@ impl Subscription<'_> {
         let heartbeats = self.unresponsive.iter().filter_map(|it| it.seen_at);
         let last_seen = heartbeats.chain(self.activity.iter().map(|it| self.time_of(it))).max();
         // An instance that sends no heartbeats still reports its progress.
-        let since = last_seen.or_else(|| self.progress?.expires_at.filter(|expiry| *expiry <= self.now))?;
-        if !self.running.is_empty() {
+        let since = last_seen.or_else(|| self.progress?.expires_at.filter(|expiry| *expiry <= self.now));
+        // Only its record is left, while the consumer's other sources show that it sends heartbeats.
+        let is_dropped = self.progress.is_none() && !self.current_sources.is_empty();
+        let has_ended = since.is_some() || is_dropped;
+        if !has_ended || !self.running.is_empty() {
             return None;
         }
-        let finding = |fix| self.finding(Kind::NoInstance, "has no running instance", fix).since(Some(since));
-        // Forgetting it would abandon the messages that wait in its queue.
-        Some(match self.successor {
-            Some(name) => finding("start one; if it was renamed, set renamed_from on the new consumer")
-                .detail(&format!(
-                    "{name} has started on the same messages, and is not confirmed as a new consumer"
-                )),
-            None => finding("start one; if the source is retired, forget it")
-                .command("inbox forget", &[("source", self.source)]),
-        })
+        let finding = |fix| self.finding(Kind::NoInstance, "has no running instance", fix).since(since);
+        // Retiring it would delete the messages that wait in its queue.
+        if let Some(name) = self.successor {
+            let detail =
+                format!("{name} has started on the same messages, and is not confirmed as a new consumer");
+            return Some(
+                finding("start one; if it was renamed, set renamed_from on the new consumer").detail(&detail),
+            );
+        }
+        let finding = if self.current_sources.is_empty() {
+            finding("start one; if the source is no longer needed, retire it")
+        } else {
+            let current = Vec::from_iter(self.current_sources.iter().copied()).join(", ");
+            finding("read that source again; if it is no longer needed, retire it").detail(&format!(
+                "its instances read only {current}, so the backlog of {} grows",
+                self.source
+            ))
+        };
+        // A retirement deletes nothing at a broker that is not the recorded one.
+        let command = if self.has_broker { "consumer retire" } else { "inbox forget" };
+        Some(finding.command(command, &[("source", self.source)]))
     }
 
     fn paused_by_application(&self) -> Option<Finding> {

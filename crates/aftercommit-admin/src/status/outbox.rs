@@ -29,6 +29,12 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
             "is not ready",
             "fix the cause named; an outage needs no restart",
         ),
+        observed(
+            ConditionKind::RetentionBlocked,
+            Kind::RetentionBlocked,
+            "does not prune the outbox",
+            "start the consumer named, which declares its queue again, or retire it; publishing continues meanwhile",
+        ),
         delayed(events, reports.now),
         failed(events),
     ];

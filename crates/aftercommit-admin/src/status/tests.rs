@@ -7,6 +7,7 @@ use aftercommit_inbox::driver::control::facts::{
     KnownRelay, KnownSource, RecordedLoss, StoredBacklog, Unreadable,
 };
 use aftercommit_inbox::driver::control::{Activity, Instance, InstanceState, Pause};
+use aftercommit_inbox::driver::deployment::Deployment;
 use aftercommit_inbox::driver::failures::Blockage;
 use time::OffsetDateTime;
 
@@ -51,6 +52,11 @@ impl Facts {
         it
     }
 
+    fn deployment(&mut self, source: &str, stage: &str) {
+        let settings = format!(r#"{{"stage":"{stage}"}}"#);
+        add(&mut self.0.deployments, Deployment::stored("c".into(), "log".into(), source.into(), &settings));
+    }
+
     fn stored(&mut self, state: State, messages: u64) -> &mut StoredBacklog {
         add(&mut self.1.stored, StoredBacklog::new("c".into(), "s".into(), state, messages))
     }
@@ -91,6 +97,40 @@ fn source_needs_an_instance_however_long_ago_it_had_one() {
     assert_eq!(facts.found(), [(Kind::NoInstance, 1, ago(3))]);
     facts.instance(InstanceState::Running, 0);
     assert_eq!(facts.found(), []);
+}
+
+#[test]
+fn dropped_source_is_reported_while_its_consumer_reads_others() {
+    let mut facts = Facts::new();
+    facts.deployment("dropped", "started");
+    assert_eq!(facts.found(), [], "it runs without heartbeats and reports");
+    facts.instance(InstanceState::Running, 0);
+    assert_eq!(facts.found(), [(Kind::NoInstance, 1, None)]);
+    let finding = facts.status().findings.remove(0);
+    assert_eq!(finding.detail.unwrap(), "its instances read only s, so the backlog of dropped grows");
+    assert_eq!(finding.command.unwrap(), "aftercommit consumer retire --consumer c --source dropped");
+}
+
+#[test]
+fn declared_source_is_a_notice_until_it_starts() {
+    let mut facts = Facts::new();
+    facts.deployment("s", "announced");
+    assert_eq!(facts.found(), [(Kind::NeverStarted, 1, None)]);
+    assert_eq!(facts.status().findings[0].severity(), Severity::Notice);
+    let planned = [Subscription::new("c", "s").unwrap()];
+    assert_eq!(Status::before_start(&facts.0, &facts.1, &planned).findings, []);
+    facts.instance(InstanceState::Running, 0);
+    assert_eq!(facts.found(), []);
+}
+
+#[test]
+fn relay_that_does_not_prune_is_reported_with_its_reason() {
+    let mut facts = Facts::new();
+    let relay = add(&mut facts.0.relays, KnownRelay::default());
+    relay.is_running = true;
+    relay.heartbeat.conditions = observed(ConditionKind::RetentionBlocked, 3);
+    assert_eq!(facts.found(), [(Kind::RetentionBlocked, 1, ago(3))]);
+    assert_eq!(facts.status().findings[0].detail.as_deref(), Some("the reason"));
 }
 
 #[test]

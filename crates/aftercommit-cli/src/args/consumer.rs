@@ -21,8 +21,16 @@ Examples:
   aftercommit consumer rebuild --database sqlite:shop.db --broker kafka://localhost:9092 --consumer totals --table order_totals
 
 It is refused, and deletes nothing, unless every source still has its first message. Instances may be running.
-The outbox ignores the events of messages that were handled before. Any other effect is repeated, such as a trigger or a Rust
-handler's own INSERT into the outbox.";
+The outbox ignores the events of messages that were handled before. A trigger that would append them again needs --allow-triggers.
+Any other effect is repeated, such as a Rust handler's own INSERT into the outbox.";
+
+const RETIRE_EXAMPLES: &str = "\
+Examples:
+  aftercommit consumer retire --config stock.toml --dry-run
+  aftercommit consumer retire --config stock.toml --source refunds
+  aftercommit consumer retire --database sqlite:shop.db --broker kafka://localhost:9092 --consumer billing --discard
+
+It first shows what would be lost, and is refused while the source is being read. Inbox records stay. If it is interrupted, run it again.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -45,6 +53,9 @@ pub(crate) enum ConsumerCommand {
     /// Empty a projection's tables, and have its consumer handle all messages again without appending their events again
     #[command(after_help = REBUILD_EXAMPLES)]
     Rebuild(RebuildArgs),
+    /// Remove a consumer or one of its sources: the queue or group at the broker, and the records and stored messages in the database
+    #[command(after_help = RETIRE_EXAMPLES)]
+    Retire(RetireArgs),
 }
 
 impl ConsumerCommand {
@@ -53,7 +64,8 @@ impl ConsumerCommand {
             Self::List(target)
             | Self::Resume(target)
             | Self::Pause(PauseArgs { target, .. })
-            | Self::Rebuild(RebuildArgs { target, .. }) => target,
+            | Self::Rebuild(RebuildArgs { target, .. })
+            | Self::Retire(RetireArgs { target, .. }) => target,
         }
     }
 }
@@ -100,4 +112,25 @@ pub(crate) struct RebuildArgs {
     /// How long to wait for the instances to pause
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
     pub(crate) wait: Duration,
+    /// Rebuild although a trigger would append events again, or the database does not show whether one would
+    #[arg(long)]
+    pub(crate) allow_triggers: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RetireArgs {
+    #[command(flatten)]
+    pub(crate) target: TargetArgs,
+    /// Broker URL (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
+    #[arg(long, value_name = "URL")]
+    pub(crate) broker: Option<SecretUrl>,
+    /// One topic or queue of the consumer (default: all that the database records)
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) source: Option<String>,
+    /// Retire it although messages would be lost, or the broker does not show whether any would
+    #[arg(long)]
+    pub(crate) discard: bool,
+    /// Show what would be removed and lost, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

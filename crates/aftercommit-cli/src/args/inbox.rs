@@ -39,7 +39,8 @@ const FORGET_EXAMPLES: &str = "\
 Examples:
   aftercommit inbox forget --database sqlite:stock.db --consumer billing --source refunds
 
-If the source is consumed again later, duplicates in its backlog may be handled twice.";
+It leaves the queue or group at the broker, and the stored messages. Use it if the broker is gone or the queue must stay, and
+otherwise `aftercommit consumer retire`. If the source is consumed again later, duplicates in its backlog may be handled twice.";
 const RECONCILE_EXAMPLES: &str = "\
 Examples:
   aftercommit inbox reconcile --database postgres://shop@localhost/shop --keys \"SELECT id FROM orders WHERE created_at < now() - interval '1 hour'\" --with postgres://stock@localhost/stock --with-keys \"SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections\"
@@ -79,7 +80,7 @@ pub(crate) enum RecordsCommand {
     /// Delete old records and stale attempt counters, in small batches
     #[command(after_help = PRUNE_EXAMPLES)]
     Prune(PruneArgs),
-    /// Forget a retired source, so that it no longer prevents pruning or a change of broker
+    /// Forget a source without its broker, so that it no longer prevents pruning or a change of broker
     #[command(after_help = FORGET_EXAMPLES, mut_arg("consumer", |arg| arg.required_unless_present("config").help("The consumer (default: the config file's)")))]
     Forget(ForgetArgs),
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 use aftercommit::admin::driver::{RebuildError, RebuildProgress};
 use aftercommit::admin::{Admin, Operation, Rebuild};
 use aftercommit::core::ConsumerName;
+use aftercommit::core::driver::inert;
 use aftercommit_diagnostics::command::CommandError;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -27,6 +28,7 @@ pub(super) async fn run(
     let broker = connect_to_broker(&url).await?;
     let mut rebuild = Rebuild::new(consumer.clone(), args.table.clone());
     rebuild.timeout = args.wait;
+    rebuild.allows_triggers = args.allow_triggers;
     let name = printable(consumer.as_str());
     admin.check_rebuild(&*broker, &rebuild).await.map_err(|error| failed(&name, error))?;
 
@@ -68,7 +70,7 @@ fn show(progress: RebuildProgress, shown_at: &Mutex<Option<Instant>>) {
 fn failed(name: &str, error: RebuildError) -> CommandError {
     match error {
         RebuildError::Refused(reason) => CommandError::failed(
-            format!("{name} cannot be rebuilt: {}", printable(&reason)),
+            format!("{name} cannot be rebuilt: {}", inert(&reason)),
             "nothing was deleted",
         ),
         RebuildError::Unfinished(_) => CommandError::new(error, Some("run the command again")),

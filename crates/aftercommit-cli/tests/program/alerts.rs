@@ -44,6 +44,7 @@ alerts!(
     "SourceReplaced" topic_deleted_under_a_consumer,
     "MirrorDiffers" copy_is_changed_by_hand,
     "NoInstance" last_instance_leaves,
+    "NeverStarted" declared_consumer_is_not_deployed,
     "NoRelay" last_relay_leaves,
     "RelaysDisagree" relay_on_another_broker,
     "ConsumerStalled" backlog_without_progress,
@@ -123,6 +124,16 @@ fn copy_is_changed_by_hand(site: &mut Site) {
 fn last_instance_leaves(site: &mut Site) {
     site.consume(STORED).relay().until_rows("inbox_sources", 1).clears();
     site.stop_oldest().fires("no_instance", "c has no running instance on s").follow_runbook().clears();
+}
+
+fn declared_consumer_is_not_deployed(site: &mut Site) {
+    site.job.configure("[on.a]\nsql = []");
+    site.run("migrate --config FILE").expect(0);
+    site.relay().run("status").expect_prints(0, &["notice: c has not started on s"]);
+    let is_found = |scrape: &rules::Scrape| scrape.keys().any(|series| series.contains("never_started"));
+    assert_eq!(site.watch(59, is_found), BTreeSet::new());
+    assert_eq!(Vec::from_iter(site.watch(5, is_found)), ["NeverStarted"]);
+    site.follow_runbook().clears();
 }
 
 fn last_relay_leaves(site: &mut Site) {
@@ -228,7 +239,7 @@ fn renamed_source(site: &mut Site) {
     }
     site.fires("stored_messages_overdue", "from s");
     site.sql(OPEN_ACCOUNT)
-        .consume(&format!("{LATE_RETRY}\nsource = 't'"))
+        .consume(&format!("{LATE_RETRY}\nconfirm_new_source = true\nsource = 't'"))
         .fires("unread_source", "reads only t");
     site.follow_runbook().clears().until_rows("entries", 1);
 }

@@ -76,7 +76,7 @@ fn status_does_not_advise_forgetting_a_consumer_that_may_have_been_renamed() {
     assert!(consumer.log().contains("sums is a new consumer of messages that c has"), "{}", consumer.log());
     let status = job.home.run(&["status", "--database", &job.database]).expect(1);
     status.assert_prints(&["c has no running instance", "set renamed_from"]);
-    assert!(!status.all().contains("inbox forget"), "{}", status.all());
+    assert!(!status.all().contains("consumer retire"), "{}", status.all());
     consumer.stop();
 }
 
@@ -114,6 +114,27 @@ fn rebuild_skips_the_outbox_statement(database: Option<String>) {
     job.until_rows("totals", 51);
     job.until_rows("outbox_events", 51);
     job.home.run(&["audit", "--database", &job.database]).expect_prints(0, &["rebuild"]);
+}
+
+#[test]
+fn rebuild_needs_a_confirmation_for_a_trigger_that_appends() {
+    let broker = test_servers::services::kafka::url().unwrap();
+    let topic = format!("rebuild-{}", uuid::Uuid::new_v4().simple());
+    let route = "[on.'*']\nparams.id.text = '/id'\nsql = 'INSERT INTO totals VALUES (:id)'";
+    let job = Job::new(None, SCHEMA, &format!("source = '{topic}'\nid = '/id'\n{route}"));
+    let options = ["--broker", &broker];
+    let consumer = job.start(&options);
+    job.rows("CREATE TRIGGER announce AFTER INSERT ON totals BEGIN INSERT INTO outbox_events (destination) VALUES ('totals'); END");
+    publish(&job, &["a"], &options);
+    job.until_rows("totals", 1);
+
+    let rebuild = "consumer rebuild --consumer c --table totals";
+    with_urls(&job, &broker, rebuild)
+        .expect_prints(3, &["the trigger announce on totals", "--allow-triggers"]);
+    assert_eq!(["totals", "outbox_events", "inbox_audit"].map(|table| job.count(table)), [1, 1, 0]);
+    with_urls(&job, &broker, &format!("{rebuild} --allow-triggers")).expect(0);
+    job.until_rows("outbox_events", 2);
+    consumer.stop();
 }
 
 mod rebuild_skips_the_outbox_statement {

@@ -85,7 +85,7 @@ pub(super) async fn show(
         part(session.admin(), "the removed messages", discarded)
     };
     let discarded = match entry.change.action.as_str() {
-        "discard" | "cancel" if !is_running => read().await?,
+        "discard" | "cancel" | "retire" if !is_running => read().await?,
         // A replay rarely discards, so it does not need that table.
         "replay" if !is_running => Ok(read().await?.unwrap_or_default()),
         _ => Ok(Vec::new()),
