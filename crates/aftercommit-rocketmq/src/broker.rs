@@ -91,6 +91,14 @@ impl Broker for RocketMq {
         topology::declare(&*self.client().await?, subscription).await
     }
 
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        topology::retire(&self.config, subscription).await
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        topology::has_readers(&self.config, subscription).await
+    }
+
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         topology::check(&*self.client().await?, subscription, topology::Caller::Consumer).await
     }
@@ -102,8 +110,11 @@ impl Broker for RocketMq {
     async fn source_state(&self, subscription: &Subscription) -> Result<SourceState, BrokerError> {
         let Some(admin) = topology::Admin::new(&self.config) else { return Ok(SourceState::Unknown) };
         let topic = topology::Names::new(&self.config, subscription)?.source.topic;
-        let state = self.known_masters.state(&admin, &self.config.cluster, &topic).await;
-        state.map_err(|error| error.into_broker_error("look up the topic"))
+        match self.known_masters.state(&admin, &self.config.cluster, &topic).await {
+            // A relay also asks for the sources of other services.
+            Err(error) if error.is_forbidden() => Ok(SourceState::Unknown),
+            state => state.map_err(|error| error.into_broker_error("look up the topic")),
+        }
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {

@@ -170,8 +170,11 @@ impl Client {
     }
 }
 
+/// Tells this crate's clients from others at the broker.
+pub(crate) const CLIENT_ID_PREFIX: &str = "aftercommit@";
+
 fn client_id() -> String {
-    format!("aftercommit@{}@{}", std::process::id(), uuid::Uuid::new_v4().simple())
+    format!("{CLIENT_ID_PREFIX}{}@{}", std::process::id(), uuid::Uuid::new_v4().simple())
 }
 
 fn endpoints(config: &Config) -> proto::Endpoints {

@@ -5,9 +5,12 @@ mod check;
 mod declare;
 mod groups;
 mod history;
+mod op;
 mod presence;
 mod progress;
+mod readers;
 mod remoting;
+mod retire;
 mod unread;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Finding, Subscription};
@@ -19,6 +22,8 @@ pub(crate) use declare::{declare, prepare, require_start_position, set_positions
 pub(crate) use history::{history, seek};
 pub(crate) use presence::KnownMasters;
 pub(crate) use progress::progress;
+pub(crate) use readers::has_readers;
+pub(crate) use retire::retire;
 pub(crate) use unread::unread;
 
 use crate::client::proto::message_type;

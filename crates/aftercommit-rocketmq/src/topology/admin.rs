@@ -10,31 +10,9 @@ use aftercommit_core::history::Partition;
 use serde_json::{Value, json};
 
 use super::remoting::{Response, request};
-use super::{Names, Subscribed, mqadmin, quoted};
+use super::{Names, Subscribed, mqadmin, op, quoted};
 use crate::config::Config;
 use crate::error::ClientError;
-
-/// Request codes of the remoting protocol.
-mod op {
-    pub(super) const QUERY_CONSUMER_OFFSET: i32 = 14;
-    pub(super) const UPDATE_CONSUMER_OFFSET: i32 = 15;
-    pub(super) const CREATE_TOPIC: i32 = 17;
-    pub(super) const GET_BROKER_CONFIG: i32 = 26;
-    pub(super) const GET_BROKER_RUNTIME_INFO: i32 = 28;
-    pub(super) const GET_MAX_OFFSET: i32 = 30;
-    pub(super) const GET_MIN_OFFSET: i32 = 31;
-    pub(super) const GET_EARLIEST_STORE_TIME: i32 = 32;
-    pub(super) const LOCK_QUEUES: i32 = 41;
-    pub(super) const UNLOCK_QUEUES: i32 = 42;
-    pub(super) const GET_ROUTE: i32 = 105;
-    pub(super) const CREATE_GROUP: i32 = 200;
-    pub(super) const GET_ALL_GROUPS: i32 = 201;
-    pub(super) const DELETE_GROUP: i32 = 207;
-    pub(super) const DELETE_TOPIC_IN_BROKER: i32 = 215;
-    pub(super) const DELETE_TOPIC_IN_NAME_SERVER: i32 = 216;
-    pub(super) const RESET_OFFSET: i32 = 222;
-    pub(super) const GET_TOPIC_CONFIG: i32 = 351;
-}
 
 const TOPIC_NOT_EXIST: i32 = 17;
 const QUERY_NOT_FOUND: i32 = 22;
@@ -53,7 +31,7 @@ pub struct Admin(Arc<Config>);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Master {
     pub(super) name: String,
-    address: String,
+    pub(super) address: String,
     pub(super) cluster: String,
     pub(super) queues: u64,
 }
@@ -99,11 +77,21 @@ impl Admin {
         (!config.name_servers.is_empty()).then(|| Self(Arc::clone(config)))
     }
 
-    async fn call(&self, address: &str, code: i32, fields: &[(&str, &str)]) -> Result<Response, ClientError> {
+    pub(super) async fn call(
+        &self,
+        address: &str,
+        code: i32,
+        fields: &[(&str, &str)],
+    ) -> Result<Response, ClientError> {
         request(&self.0, address, code, fields, "").await
     }
 
-    async fn json(&self, address: &str, code: i32, fields: &[(&str, &str)]) -> Result<Value, ClientError> {
+    pub(super) async fn json(
+        &self,
+        address: &str,
+        code: i32,
+        fields: &[(&str, &str)],
+    ) -> Result<Value, ClientError> {
         let body = self.call(address, code, fields).await?.body;
         serde_json::from_slice(&body)
             .map_err(|error| ClientError::status(address, -1, &format!("invalid JSON: {error}")))
@@ -282,7 +270,7 @@ impl Admin {
         Ok(())
     }
 
-    async fn committed(
+    pub(super) async fn committed(
         &self,
         address: &str,
         topic: &str,
@@ -358,12 +346,20 @@ impl Admin {
 
     /// Moves the group to the oldest stored message of a queue.
     pub(super) async fn start_at_first(&self, of: &Subscribed, at: &Position) -> Result<(), ClientError> {
-        let offset = at.first.to_string();
+        self.commit(of, at, &at.first.to_string()).await
+    }
+
+    /// No request deletes a position in one topic, but the broker treats a negative one as none.
+    pub(super) async fn clear_position(&self, of: &Subscribed, at: &Position) -> Result<(), ClientError> {
+        self.commit(of, at, "-1").await
+    }
+
+    async fn commit(&self, of: &Subscribed, at: &Position, offset: &str) -> Result<(), ClientError> {
         let fields = [
             ("topic", &*of.topic),
             ("queueId", &at.queue),
             ("consumerGroup", &of.group),
-            ("commitOffset", &offset),
+            ("commitOffset", offset),
         ];
         self.call(&at.address, op::UPDATE_CONSUMER_OFFSET, &fields).await.map(drop)
     }
@@ -422,14 +418,27 @@ impl Admin {
     pub async fn delete(&self, names: &Names) -> Result<(), ClientError> {
         let masters = self.masters(&self.0.cluster).await?;
         for Subscribed { topic, group, .. } in names.all() {
-            for Master { address, .. } in &masters {
-                self.call(address, op::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]).await?;
-                self.call(address, op::DELETE_GROUP, &[("groupName", group), ("cleanOffset", "true")])
-                    .await?;
-            }
-            for address in &self.0.name_servers {
-                self.call(address, op::DELETE_TOPIC_IN_NAME_SERVER, &[("topic", topic)]).await?;
-            }
+            self.delete_topic(&masters, topic).await?;
+            self.delete_group(&masters, group).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn delete_topic(&self, masters: &[Master], topic: &str) -> Result<(), ClientError> {
+        for master in masters {
+            self.call(&master.address, op::DELETE_TOPIC_IN_BROKER, &[("topic", topic)]).await?;
+        }
+        for address in &self.0.name_servers {
+            self.call(address, op::DELETE_TOPIC_IN_NAME_SERVER, &[("topic", topic)]).await?;
+        }
+        Ok(())
+    }
+
+    /// Also deletes the group's positions in every topic.
+    pub(super) async fn delete_group(&self, masters: &[Master], group: &str) -> Result<(), ClientError> {
+        for master in masters {
+            self.call(&master.address, op::DELETE_GROUP, &[("groupName", group), ("cleanOffset", "true")])
+                .await?;
         }
         Ok(())
     }

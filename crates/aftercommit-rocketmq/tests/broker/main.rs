@@ -9,5 +9,6 @@ mod interop;
 mod limits;
 mod read_only;
 mod renewal;
+mod retire;
 mod support;
 mod topology;
