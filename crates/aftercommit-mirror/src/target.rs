@@ -76,6 +76,10 @@ pub(crate) enum Savepoint {
     Release,
     /// Also releases it.
     RollBack,
+    /// Encloses writes that only show what the table would accept.
+    BeginTrial,
+    /// Rolls those writes back.
+    EndTrial,
 }
 
 impl Savepoint {
@@ -86,6 +90,8 @@ impl Savepoint {
             Self::RollBack => {
                 "ROLLBACK TO SAVEPOINT aftercommit_mirror; RELEASE SAVEPOINT aftercommit_mirror"
             }
+            Self::BeginTrial => "SAVEPOINT aftercommit_trial",
+            Self::EndTrial => "ROLLBACK TO SAVEPOINT aftercommit_trial; RELEASE SAVEPOINT aftercommit_trial",
         }
     }
 }
@@ -119,7 +125,7 @@ pub(crate) trait Target: InboxStore + Clone {
         key: &[String],
     ) -> Result<Option<Vec<Option<String>>>, sqlx::Error>;
 
-    /// Savepoints are not nested.
+    /// Savepoints are nested only in a trial.
     async fn savepoint(db: &mut Self::Connection, action: Savepoint) -> Result<(), sqlx::Error>;
 
     /// Whether other rows caused the error: it is from a unique, exclusion or foreign key constraint.

@@ -4,15 +4,20 @@
 //! value. Waiting in place could last for ever, because the event that ends the conflict may be behind this one. Deleting the other
 //! row could lose it. So the change is stored, the row's later changes are added to it, and it is written once it fits.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use time::OffsetDateTime;
 
-use super::Writer;
+use super::{TIME_BUDGET, Writer};
 use crate::MirrorStore;
 use crate::change::{Change, Key, Row};
 use crate::error::MirrorError;
 use crate::state::Deferred;
+use crate::target::Savepoint;
 
 impl<S: MirrorStore> Writer<'_, S> {
     pub(super) async fn write_or_defer(
@@ -101,7 +106,7 @@ impl<S: MirrorStore> Writer<'_, S> {
         Ok(written + self.retry_together().await?)
     }
 
-    /// Like [`retry`](Self::retry), but writes all or none.
+    /// Like [`retry`](Self::retry), but writes the changes as one set.
     pub(crate) async fn retry_together(&mut self) -> Result<usize, MirrorError> {
         let mut changes = Vec::new();
         for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
@@ -146,7 +151,45 @@ impl<S: MirrorStore> Writer<'_, S> {
                 whole.push(Change { deletes: change.deletes || reinserts, key: change.key, row });
             }
         }
-        let is_written = self.try_write(&Vec::from_iter(&whole)).await?.is_ok();
-        Ok(if is_written { keys } else { BTreeSet::new() })
+        let deadline = Instant::now() + TIME_BUDGET;
+        // A row that is left out keeps its old values, so the rows that wait for those are left out in the next round.
+        while self.try_write(&Vec::from_iter(&whole)).await?.is_err() {
+            let may_search = reinserts && Instant::now() < deadline;
+            let refused =
+                if may_search { self.find_refused(&whole, deadline).await? } else { BTreeSet::new() };
+            if refused.is_empty() {
+                return Ok(BTreeSet::new());
+            }
+            whole.retain(|change| !refused.contains(&change.key));
+        }
+        Ok(whole.into_iter().map(|change| change.key).collect())
+    }
+
+    /// Finds, until the deadline, the changes that the table refuses even without the old rows of them all. It writes nothing.
+    async fn find_refused(
+        &mut self,
+        changes: &[Change],
+        deadline: Instant,
+    ) -> Result<BTreeSet<Key>, MirrorError> {
+        let deletes = Vec::from_iter(changes.iter().map(|change| Change::delete(change.key.clone())));
+        let mut refused = BTreeSet::new();
+        S::savepoint(self.db, Savepoint::BeginTrial).await?;
+        let is_cleared = self.try_write(&Vec::from_iter(&deletes)).await?.is_ok();
+        let mut sets = Vec::from_iter(is_cleared.then_some(changes));
+        while let Some(set) = sets.pop()
+            && Instant::now() < deadline
+        {
+            if self.try_write(&Vec::from_iter(set)).await?.is_ok() {
+                continue;
+            }
+            if let [change] = set {
+                refused.insert(change.key.clone());
+            } else {
+                let (first, second) = set.split_at(set.len() / 2);
+                sets.extend([second, first]);
+            }
+        }
+        S::savepoint(self.db, Savepoint::EndTrial).await?;
+        Ok(refused)
     }
 }

@@ -1,0 +1,109 @@
+//! Retries of deferred changes, on each database.
+
+use aftercommit::inbox::driver::Session as _;
+use aftercommit::sql::sqlx::{self, AssertSqlSafe};
+use aftercommit::{BatchHandler as _, Message, Subscription};
+use aftercommit_mapping::Decoder;
+use serde_json::json;
+
+use crate::check::scope;
+use crate::handler::MirrorHandler;
+use crate::maintenance::{Maintenance, Pass};
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+use crate::test_store::on_server;
+use crate::{DEFAULT_PLACEHOLDER, Mirror, MirrorStore};
+
+/// Enough for two passes through the overflow, whose pages have one record in tests.
+const RETRIES: usize = 8;
+
+fn update(id: u32, email: u32, note: &str) -> Message {
+    let after = json!({"id": id, "email": email, "note": note});
+    let source = json!({"connector": "postgresql", "table": "original", "ts_ms": 1, "lsn": 1});
+    let mut message = Message::default();
+    message.body =
+        Some(json!({"before": null, "after": after, "source": source, "op": "u"}).to_string().into());
+    message.key = Some(json!({"id": id}).to_string().into());
+    message
+}
+
+async fn swap_beside_a_lasting_conflict<S: MirrorStore>(
+    store: &S,
+    table: &str,
+    query: impl AsyncFn(String) -> Vec<String>,
+) {
+    store.apply_migrations().await.unwrap();
+    query(format!("CREATE TABLE {table} (id int PRIMARY KEY, email int UNIQUE, note text)")).await;
+    query(format!(
+        "INSERT INTO {table} VALUES (1, 1, 'a'), (2, 2, 'b'), (3, 3, 'c'), (4, 4, 'd'), (5, 5, 'e')"
+    ))
+    .await;
+    let subscription = Subscription::new("c", "s").unwrap();
+    let scope = scope(store, &subscription).await.unwrap();
+    let mirror = Mirror::new(table.to_owned());
+    let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
+    let handler = MirrorHandler::new(store.clone(), mirror, scope, Decoder::new(1), "kafka");
+    // Returns the number of changes that stay deferred.
+    let apply = async |messages: &[Message]| {
+        for message in messages {
+            let mut session = store.open().await.unwrap();
+            session.begin().await.unwrap();
+            handler.handle(session.connection(), &[message]).await.unwrap();
+            session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
+        }
+        let mut pass = Pass::default();
+        for _ in 0..RETRIES {
+            maintenance.retry(&maintenance.partitions().await.unwrap(), &mut pass).await.unwrap();
+        }
+        let partitions = maintenance.partitions().await.unwrap();
+        partitions.iter().map(|(_, partition)| partition.deferred_count()).sum::<usize>()
+    };
+    let rows =
+        async || query(format!("SELECT concat(id, ' ', email, ' ', note) FROM {table} ORDER BY id")).await;
+
+    // Rows 1 and 2 swap. Row 4 waits for row 3, which waits for row 5.
+    // Row 3 is deferred first, so that it is in the partition's own record, which every retry includes.
+    let changes = [
+        update(3, 5, "first"),
+        update(1, 2, "first"),
+        update(4, 3, DEFAULT_PLACEHOLDER),
+        update(2, 1, DEFAULT_PLACEHOLDER),
+        update(1, 2, "second"),
+        update(3, 5, "second"),
+    ];
+    let deferred = apply(&changes).await;
+    assert_eq!(rows().await, ["1 2 second", "2 1 b", "3 3 c", "4 4 d", "5 5 e"]);
+    assert_eq!(deferred, 2);
+
+    let deferred = apply(&[update(5, 6, "e")]).await;
+    assert_eq!(rows().await, ["1 2 second", "2 1 b", "3 5 second", "4 3 d", "5 6 e"]);
+    assert_eq!(deferred, 0);
+}
+
+macro_rules! check {
+    ($store:ident, $table:expr) => {
+        swap_beside_a_lasting_conflict(&$store, $table, async |sql: String| {
+            sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all($store.pool()).await.unwrap()
+        })
+    };
+}
+
+#[cfg(feature = "sqlite")]
+#[tokio::test]
+async fn lasting_conflict_does_not_block_a_swap_on_sqlite() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("a.db");
+    let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
+    check!(store, "copy").await;
+}
+
+#[cfg(feature = "postgres")]
+#[tokio::test]
+async fn lasting_conflict_does_not_block_a_swap_on_postgres() {
+    on_server!(Postgres, |store, schema| check!(store, &format!("{schema}.copy")));
+}
+
+#[cfg(feature = "mysql")]
+#[tokio::test]
+async fn lasting_conflict_does_not_block_a_swap_on_mysql() {
+    on_server!(MySql, |store, schema| check!(store, &format!("{schema}.copy")));
+}
