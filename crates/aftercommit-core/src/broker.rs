@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::publisher::{Destination, Outgoing, Publisher};
 use crate::source::{LossRecorder, Source};
 use crate::source_state::SourceState;
-use crate::subscription::{ConfigError, Subscription};
+use crate::subscription::{Binding, ConfigError, Subscription};
 use crate::target::BrokerIdentity;
 
 /// A connection to a message broker. Each broker crate returns one from its `connect(config)` function.
@@ -46,6 +46,49 @@ pub trait Broker: Send + Sync {
     /// # Cancel safety
     /// If cancelled, the topology may be incomplete; another call completes it.
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError>;
+
+    /// Removes one binding of the subscription's source. It succeeds if the binding, its exchange or the source is already missing.
+    /// The default refuses.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable or denies access.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the binding may remain; another call removes it.
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        let _ = (subscription, binding);
+        let reason = format!("{} cannot remove a binding; remove it with the broker's tools", self.product());
+        Err(ConfigError::Invalid { what: "the list of bindings", reason }.into())
+    }
+
+    /// Deletes what the broker keeps for this subscription alone, with its messages: a queue and its bindings, or the consumer's
+    /// position in a topic, and its retry tiers and dead letters. The topic or exchange stays, and so do the consumer's other
+    /// subscriptions. It succeeds if they are already missing. The default refuses.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable or denies access.
+    ///
+    /// # Cancel safety
+    /// If cancelled, some of them may remain; another call deletes those.
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        let _ = subscription;
+        let reason =
+            format!("{} cannot delete a subscription; delete it with the broker's tools", self.product());
+        Err(ConfigError::Invalid { what: "the retirement", reason }.into())
+    }
+
+    /// Whether any client has the subscription open and so shares its messages, even as a standby. A missing source has no reader.
+    /// Returns `None`, as by default, if the broker cannot tell or does not tell this user.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        let _ = subscription;
+        Ok(None)
+    }
 
     /// Reports settings that threaten the delivery guarantee, such as a missing source, binding or dead-letter
     /// destination, or a limit that drops messages.
@@ -258,12 +301,17 @@ pub fn check_failure_storage(broker: &dyn Broker, subscription: &Subscription) -
     if can_replay {
         return Ok(());
     }
+    Err(cannot_keep_failures(subscription, broker.product()))
+}
+
+/// Returns the error of [`check_failure_storage`].
+#[must_use]
+pub fn cannot_keep_failures(subscription: &Subscription, product: &str) -> ConfigError {
     let reason = format!(
-        "{} keeps its failures at the broker, but {} cannot store retries or dead letters; remove that setting",
+        "{} keeps its failures at the broker, but {product} cannot store retries or dead letters; remove that setting",
         subscription.name(),
-        broker.product()
     );
-    Err(ConfigError::Invalid { what: "the failure storage", reason })
+    ConfigError::Invalid { what: "the failure storage", reason }
 }
 
 /// An error from a [`Broker`] operation.

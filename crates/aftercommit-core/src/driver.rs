@@ -29,7 +29,7 @@ pub mod body {
 
 /// A connection to a broker, which opens sources and publishers.
 pub mod broker {
-    pub use crate::broker::check_failure_storage;
+    pub use crate::broker::{cannot_keep_failures, check_failure_storage};
 }
 
 /// Bounds the messages that a source holds in memory, in bytes.

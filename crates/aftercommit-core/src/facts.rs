@@ -61,7 +61,7 @@ pub enum ConditionKind {
     /// Its source has had a lag for a minute, in which it settled no delivery. It has a reason only if the lag may consist of
     /// messages that no consumer can receive.
     NoProgress,
-    /// It cannot prune the inbox.
+    /// It cannot prune the inbox, or the outbox if it is a relay.
     RetentionBlocked,
     /// It is paused, and would publish no event again if its consumer were rebuilt.
     ReadyToRebuild,
@@ -114,6 +114,8 @@ pub struct RelayHeartbeat {
     pub id: String,
     /// What it observes.
     pub conditions: Vec<Condition>,
+    /// It grows with each heartbeat, which shows that the relay is alive before its last one is overdue.
+    pub number: u64,
     /// Whether it has shut down.
     pub has_stopped: bool,
     /// Which events it publishes, and where. `None` if the stored heartbeat lacks it.

@@ -54,6 +54,7 @@ mod origin;
 mod progress;
 mod publisher;
 mod retry;
+mod route_summary;
 mod secret;
 mod settings;
 mod source;
@@ -84,6 +85,7 @@ pub use identity::{ConsumerName, IdError, IdPolicy, IdSource, MessageId, Missing
 pub use message::{Message, Origin};
 pub use publisher::{Destination, Outgoing, PublishError, Publisher, Receipt};
 pub use retry::RetryPolicy;
+pub use route_summary::RouteSummary;
 pub use secret::Secret;
 pub use source::{Backlog, Source, SourceError};
 pub use source_state::SourceState;

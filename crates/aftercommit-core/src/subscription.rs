@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::binding_key::covers;
 pub use crate::config_error::ConfigError;
 use crate::event_type::EventType;
 use crate::identity::ConsumerName;
+use crate::publisher::Destination;
 use crate::retry::{Blocking, RetryPolicy};
+use crate::route_summary::RouteSummary;
 use crate::target::prefixed;
 
 /// A binding from an exchange to the source, for brokers that route messages.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Binding {
     /// The exchange that messages are published to.
     pub from: String,
@@ -26,6 +29,18 @@ impl Binding {
     #[must_use]
     pub fn new(from: impl Into<String>, key: impl Into<String>) -> Self {
         Self { from: from.into(), key: key.into() }
+    }
+
+    /// Whether it routes a message for this destination, as a topic exchange does.
+    #[must_use]
+    pub fn matches(&self, destination: &Destination) -> bool {
+        self.from == destination.name && covers(&self.key, &destination.routing_key)
+    }
+}
+
+impl std::fmt::Display for Binding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.from, self.key)
     }
 }
 
@@ -88,6 +103,16 @@ pub struct Subscription {
     pub starts_at_new_messages: bool,
     /// See [`confirm_new_consumer`](Self::confirm_new_consumer).
     pub is_confirmed_new: bool,
+    /// See [`distinct_from`](Self::distinct_from).
+    pub distinct_consumers: BTreeSet<String>,
+    /// Equal for consumers that run the same functions or statements, if that is known. The consumer sets it.
+    pub handler_id: Option<String>,
+    /// The types that [`with_event`](Self::with_event) has bound.
+    pub bound_types: BTreeSet<&'static str>,
+    /// See [`confirm_new_source`](Self::confirm_new_source).
+    pub is_confirmed_source: bool,
+    /// See [`allow_other_readers`](Self::allow_other_readers).
+    pub allows_other_readers: bool,
     /// Whether [`Broker::declare`](crate::Broker::declare) may create the tables of a broker in PostgreSQL. Default: `true`.
     pub migrates_broker: bool,
     /// Whether its consumer is leaving this source for another broker, and so records no deployment on it. The move sets it.
@@ -100,7 +125,7 @@ pub struct Subscription {
     new_name: Option<ConsumerName>,
     /// Whether [`topic`](Self::topic) has named the queue after the consumer.
     is_topic: bool,
-    has_topic_prefix: bool,
+    topic_prefix: String,
 }
 
 impl Subscription {
@@ -130,6 +155,11 @@ impl Subscription {
             allowed_settings: BTreeSet::new(),
             starts_at_new_messages: false,
             is_confirmed_new: false,
+            distinct_consumers: BTreeSet::new(),
+            handler_id: None,
+            bound_types: BTreeSet::new(),
+            is_confirmed_source: false,
+            allows_other_readers: false,
             migrates_broker: true,
             is_draining: false,
             stated_order: None,
@@ -137,7 +167,7 @@ impl Subscription {
             stated_blocking: Blocking::Nothing,
             new_name: None,
             is_topic: false,
-            has_topic_prefix: false,
+            topic_prefix: String::new(),
         })
     }
 
@@ -193,10 +223,34 @@ impl Subscription {
     }
 
     /// States that this consumer is no [renamed](Self::renamed_from) one. Otherwise, a new name on a source that another consumer of
-    /// the database has used causes a warning at each start, unless one service runs both.
+    /// the database has used is refused at its first start, unless one service runs both.
     #[must_use]
     pub const fn confirm_new_consumer(mut self) -> Self {
         self.is_confirmed_new = true;
+        self
+    }
+
+    /// States that this consumer is not the consumer `other` under a new name. It is needed only if both run the same handlers and
+    /// both have [`confirm_new_consumer`](Self::confirm_new_consumer), because a rename would look the same.
+    #[must_use]
+    pub fn distinct_from(mut self, other: impl Into<String>) -> Self {
+        self.distinct_consumers.insert(other.into());
+        self
+    }
+
+    /// States that this source replaces none of the consumer's others, or that what those still hold may be left behind. Otherwise,
+    /// its first start is refused if the process no longer reads another source that has a backlog or unpublished events.
+    #[must_use]
+    pub const fn confirm_new_source(mut self) -> Self {
+        self.is_confirmed_source = true;
+        self
+    }
+
+    /// Lets the consumer start although a client that does not use its database reads the same queue or group, as while it
+    /// replaces another program. Each of them then gets only some of the messages.
+    #[must_use]
+    pub const fn allow_other_readers(mut self) -> Self {
+        self.allows_other_readers = true;
         self
     }
 
@@ -214,15 +268,42 @@ impl Subscription {
     /// prefix keeps it. `Service::topic_prefix` calls this for each of its consumers.
     #[must_use]
     pub fn with_topic_prefix(mut self, prefix: &str) -> Self {
-        if self.has_topic_prefix || prefix.is_empty() {
+        if !self.topic_prefix.is_empty() || prefix.is_empty() {
             return self;
         }
-        self.has_topic_prefix = true;
+        prefix.clone_into(&mut self.topic_prefix);
         self.source = prefixed(prefix, &self.source);
         for binding in &mut self.bindings {
             binding.from = prefixed(prefix, &binding.from);
         }
         self
+    }
+
+    /// Derives the [`handler_id`](Self::handler_id) from the functions of these routes, unless it has one.
+    #[doc(hidden)]
+    pub fn identify_handler(&mut self, routes: &[RouteSummary]) {
+        let functions = BTreeSet::from_iter(routes.iter().flat_map(|route| route.functions.iter().copied()));
+        if self.handler_id.is_none() && !functions.is_empty() {
+            self.handler_id = Some(Vec::from_iter(functions).join(" "));
+        }
+    }
+
+    /// Returns its [prefix](Self::with_topic_prefix), which is empty by default.
+    #[must_use]
+    pub fn topic_prefix(&self) -> &str {
+        &self.topic_prefix
+    }
+
+    /// Whether a message for this destination reaches the source, as far as its name and bindings show.
+    #[must_use]
+    pub fn receives(&self, destination: &Destination) -> bool {
+        if destination.name.is_empty() {
+            return destination.routing_key == self.source;
+        }
+        if self.bindings.is_empty() {
+            return destination.name == self.source;
+        }
+        self.bindings.iter().any(|binding| binding.matches(destination))
     }
 
     /// Handles each key's messages in order, across instances, retries and dead letters. This is the default, so only a consumer
@@ -372,59 +453,11 @@ impl Subscription {
 
     /// Adds the binding for events of type `E`. It does not narrow a [`topic`](Self::topic) subscription, which has every event.
     #[must_use]
-    pub fn with_event<E: EventType>(self) -> Self {
+    pub fn with_event<E: EventType>(mut self) -> Self {
+        self.bound_types.insert(E::TYPE);
         self.with_binding(E::TOPIC, E::TYPE)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn prefetch_zero_is_refused() {
-        let subscription = Subscription::new("billing", "orders").unwrap();
-        assert_eq!(subscription.with_prefetch(0), Err(ConfigError::Zero { what: "prefetch" }));
-    }
-
-    #[test]
-    fn ordered_subscription_blocks_keys_whenever_its_policy_is_set() {
-        let orders = Subscription::topic("billing", "orders").unwrap();
-        let policy = RetryPolicy::new([Duration::from_secs(1)]).unwrap();
-        let ordered = orders.clone().ordered().with_retry(policy.clone());
-        assert_eq!(ordered.retry, policy.clone().blocking_dead_letters());
-        assert_eq!(ordered, orders.with_retry(policy).ordered());
-    }
-
-    #[test]
-    fn keys_are_ordered_unless_the_subscription_opts_out() {
-        let effects = |it: Subscription| (it.requires_order, it.retry.blocking, it.failures);
-        let orders = || Subscription::topic("billing", "orders").unwrap();
-        let with_policy = || orders().with_retry(RetryPolicy::new([]).unwrap());
-        let only_retries = || orders().with_retry(RetryPolicy::default().blocking_keys());
-        for (subscription, expected) in [
-            (orders(), (true, Blocking::DeadLetters, FailureStorage::Database)),
-            (with_policy(), (true, Blocking::DeadLetters, FailureStorage::Database)),
-            (only_retries(), (true, Blocking::Retries, FailureStorage::Database)),
-            (with_policy().unordered(), (false, Blocking::Nothing, FailureStorage::Database)),
-            (only_retries().unordered(), (false, Blocking::Retries, FailureStorage::Database)),
-            (with_policy().failures_at_broker(), (false, Blocking::Nothing, FailureStorage::Broker)),
-        ] {
-            assert_eq!(effects(subscription), expected);
-        }
-    }
-
-    #[test]
-    fn rename_changes_only_a_queue_that_is_named_after_the_consumer() {
-        let topic = Subscription::topic("dispatch", "orders").unwrap().with_topic_prefix("test.");
-        assert_eq!(topic.renamed_from("shipping").unwrap().source, "test.orders.shipping");
-        let queue = Subscription::new("dispatch", "orders.dispatch").unwrap().with_binding("orders", "#");
-        assert_eq!(queue.renamed_from("shipping").unwrap().source, "orders.dispatch");
-    }
-
-    #[test]
-    fn empty_consumer_or_source_name_is_refused() {
-        assert!(Subscription::new("", "orders").is_err());
-        assert!(Subscription::new("billing", "").is_err());
-    }
-}
+mod tests;

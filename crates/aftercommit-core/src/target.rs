@@ -113,6 +113,14 @@ impl RelayTarget {
         Self { broker, topic_prefix, destinations }
     }
 
+    /// Whether it publishes to this exchange or topic, which is given with its prefix.
+    #[must_use]
+    pub fn publishes_to(&self, name: &str) -> bool {
+        let (path, last) = split_path(name);
+        let plain = last.strip_prefix(&self.topic_prefix);
+        plain.is_some_and(|plain| self.destinations.includes(&format!("{path}{plain}")))
+    }
+
     /// Whether two relays take the same events to different places, so that each place gets only some of them.
     #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
@@ -133,8 +141,12 @@ impl std::fmt::Display for RelayTarget {
 /// Puts a prefix before the name of a topic, exchange or queue. In a path such as `tenant/namespace/topic`, that is the last
 /// part. The default exchange keeps its empty name.
 pub(crate) fn prefixed(prefix: &str, name: &str) -> String {
-    let (path, last) = name.split_at(name.rfind('/').map_or(0, |slash| slash + 1));
+    let (path, last) = split_path(name);
     if name.is_empty() { String::new() } else { format!("{path}{prefix}{last}") }
+}
+
+fn split_path(name: &str) -> (&str, &str) {
+    name.split_at(name.rfind('/').map_or(0, |slash| slash + 1))
 }
 
 impl Destination {

@@ -14,7 +14,7 @@ use crate::progress::Progress;
 use crate::publisher::{Destination, Outgoing, Publisher};
 use crate::source::{LossRecorder, Source};
 use crate::source_state::SourceState;
-use crate::subscription::Subscription;
+use crate::subscription::{Binding, Subscription};
 use crate::target::BrokerIdentity;
 
 /// A broker that wraps the sources and publishers of another, for example to measure them or to inject faults.
@@ -101,6 +101,18 @@ impl<W: BrokerWrapper> Broker for W {
 
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         self.inner().declare(subscription).await
+    }
+
+    async fn unbind(&self, subscription: &Subscription, binding: &Binding) -> Result<(), BrokerError> {
+        self.inner().unbind(subscription, binding).await
+    }
+
+    async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        self.inner().retire(subscription).await
+    }
+
+    async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
+        self.inner().has_readers(subscription).await
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {

@@ -57,7 +57,7 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
     if let Some(key) = derived {
         let is_too_long = key.len() > MAX_DERIVED_KEY && delivery.message.key.as_ref() != Some(&key);
         delivery.set_ordering_key(if is_too_long { hex::encode(Sha256::digest(&key)).into() } else { key });
-    } else if settings.ordered_keyless && delivery.message.key.is_none() {
+    } else if settings.orders_keyless() && delivery.message.key.is_none() {
         if let Some(warning) = &settings.keyless_warning {
             warning.call_once(|| tracing::warn!(%consumer, "{KEYLESS}"));
         }

@@ -30,25 +30,26 @@ pub mod control {
     pub mod facts {
         pub use crate::control::facts::{
             Backlogs, EventBacklog, KnownRelay, KnownSource, Read, RecordedLoss, Reports, Side,
-            StoredBacklog, Unreadable,
+            StoredBacklog, UnpublishedEvents, Unreadable,
         };
     }
 }
 
 /// The record of what is deployed, with which each start compares itself.
 pub mod deployment {
-    pub use crate::deployment::announce::{Queues, announce};
+    pub use crate::deployment::announce::announce;
     pub use crate::deployment::choices::{Candidate, Review, Syntax, review};
     pub use crate::deployment::declare::declare;
     pub use crate::deployment::record::{Deployment, Stage};
+    pub use crate::deployment::wiring::{Wiring, WiringHistory, announce_types};
 }
 
 /// Retries and dead letters in the database.
 pub mod failures {
     pub use crate::failures::{
         Attempt, BLOCKED_AFTER, Blockage, Blocker, DueRow, FailureSession, FailureStore, Gap, KeyId,
-        LeaseRequest, Leased, LeasedKey, Limits, MissingRoute, Pending, PendingReplay, Record, Scope, Stamp,
-        Totals, Transition, Trigger, Unfinished, cause, may_contain,
+        LeaseRequest, Leased, LeasedKey, Limits, MissingRoute, Pending, PendingReplay, Record, RouteWait,
+        Scope, Stamp, Totals, Transition, Trigger, Unfinished, cause, may_contain,
     };
 }
 

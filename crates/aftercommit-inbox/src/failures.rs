@@ -15,6 +15,7 @@ mod blocked_keys;
 mod cause;
 mod delivery;
 mod delivery_limit;
+pub(crate) mod other_routes;
 mod poller;
 pub(crate) mod record;
 mod review;
@@ -34,4 +35,4 @@ pub(crate) use storage::Storage;
 pub use store::{
     DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
 };
-pub use trigger::{MissingRoute, PendingReplay, Stamp, Trigger, Unfinished};
+pub use trigger::{MissingRoute, PendingReplay, RouteWait, Stamp, Trigger, Unfinished};

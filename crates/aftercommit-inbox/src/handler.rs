@@ -8,7 +8,7 @@ pub(crate) mod routes;
 pub(crate) mod sequence;
 pub(crate) mod typed;
 
-use aftercommit_core::{ConfigError, Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
@@ -57,8 +57,8 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
     }
 
     /// Describes each route of a handler that selects by event type, as [`Router`](crate::Router) does. The consumer calls it at
-    /// startup, and warns if a route of the previous deployment is gone. Default: `None`. A handler that wraps another should forward it.
-    fn routes(&self) -> Option<Vec<String>> {
+    /// startup, to refuse a route that gets no messages and to leave other deployments their types. Default: `None`. A handler that wraps another should forward it.
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         None
     }
 
@@ -129,7 +129,7 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
     }
 
     /// As [`Handler::routes`].
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         None
     }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::early::event::Early;
 use crate::environment;
-use crate::failures::stored_rows;
+use crate::failures::{RouteWait, stored_rows};
 use crate::handler::Handled;
 use crate::store::{Failures, InboxRecord};
 
@@ -34,8 +34,10 @@ pub(crate) struct Job {
     pub(crate) is_rebuilt: bool,
     /// Why the message has no usable id. `id` is then random, and the job only keeps the dead letter's place in its key's order.
     pub(crate) id_error: Option<String>,
-    /// Why a converter refused the message, or why it is an [ambiguous batch member](crate::batch_members).
+    /// Why a converter refused the message, why it is an [ambiguous batch member](crate::batch_members), or why it is `left`.
     pub(crate) conversion_error: Option<String>,
+    /// Set if its type is [left to another deployment](crate::failures::other_routes).
+    pub(crate) left: Option<RouteWait>,
     pub(crate) admission: Option<Admission>,
 }
 
@@ -87,6 +89,7 @@ impl Job {
             is_rebuilt: false,
             id_error: None,
             conversion_error: None,
+            left: None,
             admission: None,
         }
     }

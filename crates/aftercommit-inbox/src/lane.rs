@@ -13,6 +13,7 @@ mod former_ids;
 pub(crate) mod generated_id;
 pub(crate) mod identify;
 mod leased;
+mod other_routes;
 mod plan;
 mod prepare;
 mod quiet;
@@ -133,6 +134,7 @@ impl Lane {
             let jobs = self.skip_former_ids(batch.jobs).await;
             let jobs = self.skip_second_inbox(jobs).await;
             let jobs = self.mark_rebuilt(jobs).await;
+            let jobs = self.leave_other_routes(jobs).await;
             match &*Arc::clone(&self.mode) {
                 Mode::Transactional(_) => self.process_by_rebuild(jobs).await,
                 Mode::Leased(leasing) => self.process_leased(leasing, jobs).await,

@@ -12,17 +12,20 @@ mod source_watch;
 mod successes;
 pub(crate) mod topology;
 mod totals;
+mod wiring;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Subscription};
+use aftercommit_core::{Broker, StoreError, Subscription};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::advice::Advisor;
 use crate::consumer::receive_loop::LaneFailure;
 use crate::control::ConsumerControl;
+use crate::deployment::{Deployment, Wiring};
 use crate::early::poll_sequences;
 use crate::environment::{spawn, spawn_tracked};
 use crate::failures::{Poller, Storage, review};
@@ -51,6 +54,9 @@ pub(crate) struct Maintenance {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) subscription: Subscription,
     pub(crate) instance: String,
+    pub(crate) wiring: Wiring,
+    /// The types that its handler ignores by name.
+    pub(crate) ignored_types: BTreeSet<String>,
     pub(crate) settings: Settings,
     pub(crate) health: SubscriptionHealth,
     pub(crate) metrics: Arc<Metrics>,
@@ -75,6 +81,7 @@ impl Maintenance {
         spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).measure_lag(advisor)));
         spawn(Arc::clone(&this).recheck_topology());
         spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).watch_source()));
+        spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).maintain_wiring()));
         spawn_tracked(&reports, Arc::clone(&this).serve_operators());
         spawn_tracked(&reports, Arc::clone(&this).report_progress(this.pruner()));
         reports.close();
@@ -86,6 +93,12 @@ impl Maintenance {
             // Separately, because a heartbeat may wait for SQLite's write lock.
             tokio::join!(self.follow_pause(), self.send_heartbeats());
         }
+    }
+
+    /// Reads the subscription's record.
+    async fn record(&self) -> Result<Option<Deployment>, StoreError> {
+        let records = self.control.deployments().await?;
+        Ok(records.into_iter().find(|record| record.is_of(&self.subscription, self.broker.product())))
     }
 
     /// Waits for the next tick. Returns `false` when the subscription has ended.

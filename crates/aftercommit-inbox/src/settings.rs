@@ -34,6 +34,8 @@ pub(crate) struct Settings {
     pub(crate) former_ids: Option<IdPolicy>,
     /// What the function of `ids` reads.
     pub(crate) id_function: Option<String>,
+    /// The same for `former_ids`.
+    pub(crate) former_id_function: Option<String>,
     /// Another consumer name under which an inbox record makes a message a duplicate.
     pub(crate) second_inbox: Option<ConsumerName>,
     /// The name under which sequences are stored, if the source has replaced a queue on another broker.
@@ -42,9 +44,8 @@ pub(crate) struct Settings {
     pub(crate) accepts_mixed_types: bool,
     pub(crate) rebuild_obstacle: Option<String>,
     pub(crate) hooks: Hooks,
-    pub(crate) ordered_keyless: bool,
-    /// Whether that is a choice even if it is `false`, as in a config file.
-    pub(crate) states_keyless_order: bool,
+    /// `None` leaves it to the subscription and its record.
+    pub(crate) ordered_keyless: Option<bool>,
     /// Set if only an ordered subscription has enabled that, whose application probably expects keys.
     pub(crate) keyless_warning: Option<Arc<Once>>,
     pub(crate) lease: Duration,
@@ -81,13 +82,13 @@ impl Default for Settings {
             ids: IdPolicy::default(),
             former_ids: None,
             id_function: None,
+            former_id_function: None,
             second_inbox: None,
             original_source: None,
             accepts_mixed_types: false,
             rebuild_obstacle: None,
             hooks: Hooks::default(),
-            ordered_keyless: false,
-            states_keyless_order: false,
+            ordered_keyless: None,
             keyless_warning: None,
             lease: Duration::from_secs(30),
             memory_budget: DEFAULT_MEMORY_BUDGET,
@@ -139,6 +140,10 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
+    pub(crate) fn orders_keyless(&self) -> bool {
+        self.ordered_keyless == Some(true)
+    }
+
     /// Sets the values that depend on other settings.
     pub(crate) fn resolve(&mut self, is_leased: bool) {
         // `Duration::MAX` would overflow an `Instant`.

@@ -5,7 +5,7 @@
 //! A store implements [`OutboxStore`](crate::OutboxStore) and [`OutboxAdmin`](crate::OutboxAdmin) with these types. The crate
 //! `aftercommit-conformance` tests it.
 
-use aftercommit_core::ConfigError;
+use aftercommit_core::{BoxFuture, Broker, ConfigError};
 
 pub use crate::order::{Queued, publish_order};
 pub use crate::relay::running::WakeHandle;
@@ -21,9 +21,17 @@ pub fn check_settings<S: crate::OutboxStore>(relay: &crate::Relay<S>) -> Result<
     relay.settings.check()
 }
 
+/// Fails as a relay's start does if a running relay takes its events to another broker.
+pub fn check_other_relays<S: crate::OutboxStore>(
+    relay: &crate::Relay<S>,
+    broker: &dyn Broker,
+) -> BoxFuture<'static, Result<(), crate::RelayError>> {
+    crate::relay::other_relays::check(relay.store.clone(), relay.settings.target(broker))
+}
+
 /// The record with which relays republish the events that a required consumer may have missed.
 pub mod routes {
-    pub use crate::routes::RouteRecord;
+    pub use crate::routes::{RecordedConsumer, RouteRecord};
 }
 
 /// The columns that a repeated event must share with the stored one, besides its sequence. Its headers and times differ on each run.

@@ -44,7 +44,7 @@ pub(crate) struct Lane {
     /// Unique across all lanes and relays.
     pub(crate) name: String,
     /// Down while a required consumer's queue or binding is missing, and until the events that it missed are pending again.
-    pub(crate) routes: Option<Signal>,
+    pub(crate) gates: [Signal; 2],
     pub(crate) claims: u64,
     pub(crate) scan: ScanWindow,
     pub(crate) kind: LaneKind,
@@ -118,7 +118,7 @@ impl Lane {
 
     /// Claims and sends one batch, without waiting for slow confirmations. Returns the number of events.
     async fn claim_and_send(&mut self) -> Result<usize, StoreError> {
-        if self.routes.as_ref().is_some_and(|routes| !routes.is_up()) {
+        if !self.gates.iter().all(Signal::is_up) {
             self.store.forget_claims();
             return Ok(0);
         }

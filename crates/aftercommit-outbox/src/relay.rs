@@ -5,7 +5,7 @@ mod handover_check;
 pub(crate) mod health;
 mod heartbeat;
 mod maintenance;
-mod other_relays;
+pub(crate) mod other_relays;
 pub(crate) mod retrying_store;
 mod routes;
 pub(crate) mod running;
@@ -30,7 +30,8 @@ use crate::store::OutboxStore;
 ///
 /// The relay claims events in a short transaction, publishes them outside it, and marks each as published once the
 /// broker confirms it. After a crash, unmarked events are resent with the same id. Any number of relays can share an
-/// outbox. Each event is published by one of them, so those on different brokers need [different destinations](Self::only_destinations).
+/// outbox. Each event is published by one of them, so those on different brokers need [different destinations](Self::only_destinations),
+/// and a relay refuses to start otherwise.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -43,7 +44,7 @@ use crate::store::OutboxStore;
 /// }
 /// ```
 pub struct Relay<S: OutboxStore> {
-    store: Arc<S>,
+    pub(crate) store: Arc<S>,
     pub(crate) settings: Settings,
     consumers: Vec<Subscription>,
     on_failed: Option<OnFailed>,
@@ -199,7 +200,8 @@ impl<S: OutboxStore> Relay<S> {
     /// were published since the last good check are published again, by this relay or another. A route that disappears and returns
     /// between two checks is not noticed.
     ///
-    /// Call it once for each consumer, and with the same consumers on every relay of the outbox.
+    /// The consumers that the outbox's database has recorded are required without this call. Call it once for each consumer of
+    /// another database, and with the same consumers on every relay of the outbox.
     #[must_use]
     pub fn require_route(mut self, mut consumer: Subscription) -> Self {
         // A source that cannot keep the order still receives every event, so that must not pause the relay.

@@ -28,7 +28,7 @@ use crate::lane::kind::LaneKind;
 use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;
-use crate::sender::unroutable::AllowedUnroutable;
+use crate::sender::unroutable::{AllowedUnroutable, RemovedBindings};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -55,6 +55,7 @@ pub(crate) struct Sender {
     log_throttle: Arc<LogThrottle>,
     is_for_stalled: bool,
     allowed_unroutable: AllowedUnroutable,
+    removed_bindings: Arc<RemovedBindings>,
     /// Counts the allowed unroutable events.
     unroutable: Counter,
     topic_prefix: String,
@@ -109,6 +110,7 @@ impl Sender {
             is_for_stalled: false,
             topic_prefix: String::new(),
             allowed_unroutable: AllowedUnroutable::default(),
+            removed_bindings: Arc::default(),
             unroutable: Counter::noop(),
         }
     }
@@ -116,6 +118,10 @@ impl Sender {
     /// Makes these events count as published if no queue takes them.
     pub(crate) fn allow_unroutable(self, allowed_unroutable: AllowedUnroutable, unroutable: Counter) -> Self {
         Self { allowed_unroutable, unroutable, ..self }
+    }
+
+    pub(crate) fn removed_bindings(&self) -> Arc<RemovedBindings> {
+        Arc::clone(&self.removed_bindings)
     }
 
     pub(crate) fn topic_prefix(self, topic_prefix: String) -> Self {
@@ -131,6 +137,7 @@ impl Sender {
             log_throttle: Arc::clone(&self.log_throttle),
             is_for_stalled: true,
             allowed_unroutable: self.allowed_unroutable.clone(),
+            removed_bindings: self.removed_bindings(),
             unroutable: self.unroutable.clone(),
             topic_prefix: self.topic_prefix.clone(),
             ..Self::new(self.system, publisher, self.publish_timeout, in_flight)

@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use crate::event::Event;
 use crate::order::Orders;
 use crate::relay::running::WakeHandle;
-use crate::routes::RouteRecord;
+use crate::routes::{RecordedConsumer, RouteRecord};
 
 /// Stores events from the producer's transaction until a broker has confirmed them.
 ///
@@ -169,6 +169,9 @@ pub trait OutboxStore: Send + Sync + 'static {
 
     /// Returns the latest heartbeat of any relay, running or not, which shows the broker that this outbox has used.
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError>;
+
+    /// Returns the subscriptions that the inbox in this database has recorded, which a relay requires.
+    async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError>;
 
     /// Returns the database's time.
     async fn now(&self) -> Result<OffsetDateTime, StoreError>;

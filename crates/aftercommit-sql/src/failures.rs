@@ -166,6 +166,10 @@ impl FailureStore for FailureTables {
         auto_replays::replay(&*self.db, scope, rows, request).await
     }
 
+    async fn toggle_set_aside(&self, rows: &[PendingReplay]) -> Result<(), StoreError> {
+        auto_replays::toggle_set_aside(&*self.db, rows).await
+    }
+
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
         auto_replays::remove_triggers(&*self.db, rows).await
     }

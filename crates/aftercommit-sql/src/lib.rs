@@ -103,6 +103,8 @@ pub mod pgqueue;
 #[cfg(feature = "_database")]
 mod progress;
 #[cfg(feature = "_database")]
+mod recorded_consumers;
+#[cfg(feature = "_database")]
 mod records;
 mod repeated;
 #[cfg(feature = "_database")]

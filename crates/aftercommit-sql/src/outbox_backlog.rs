@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::driver::{chain, inert};
-use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::driver::control::facts::EventBacklog;
+use aftercommit_core::{Destination, Fault, StoreError};
+use aftercommit_inbox::driver::control::facts::{EventBacklog, UnpublishedEvents};
 use aftercommit_outbox::driver::Backlog;
 
 use crate::executor::{Database, Dialect, Row};
@@ -56,4 +56,16 @@ pub(crate) async fn read(db: &dyn Database) -> Result<Backlog, StoreError> {
         rows => decode(&rows?),
     };
     Ok(Backlog::new(events.pending + due.pending, events.failed, events.longest_wait.max(due.longest_wait)))
+}
+
+pub(crate) async fn by_destination(db: &dyn Database) -> Result<Vec<UnpublishedEvents>, StoreError> {
+    let sql = "SELECT destination, routing_key, count(*) FROM (\
+         SELECT destination, routing_key FROM {events} WHERE outcome IS NULL \
+         UNION ALL SELECT destination, routing_key FROM {events} WHERE outcome = 'failed' \
+         UNION ALL SELECT destination, routing_key FROM {scheduled}) AS unpublished GROUP BY 1, 2";
+    let decode = |row: &Row| {
+        let destination = Destination::new(row.string(0)).with_routing_key(row.string(1));
+        UnpublishedEvents::new(destination, row.count(2))
+    };
+    Ok(db.select("counting the events of each destination", sql).await?.iter().map(decode).collect())
 }

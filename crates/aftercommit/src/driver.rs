@@ -10,4 +10,5 @@
 //! | `sql::driver`, `admin::driver`, and that of a broker | What the program, the lab and the tests use of those crates |
 
 pub use crate::connect::{PRODUCTS, Product, product_of};
+pub use crate::service::defaults::adapt_topic;
 pub use crate::service::program::{ConsumerFactory, Program};

@@ -1,30 +1,34 @@
 //! [`Service`] runs a process's consumers, relay and endpoints with the defaults that every consumer has.
 
 mod choices;
-mod defaults;
+pub(crate) mod defaults;
+mod deliverable;
 mod error;
 mod handle;
 mod probe;
 pub(crate) mod program;
+mod relay;
 mod retry;
 mod run;
 mod start;
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, Broker, ConfigError, Secret, Subscription};
-use aftercommit_inbox::driver::deployment::Queues;
+use aftercommit_core::{BoxFuture, Broker, RouteSummary, Secret, Subscription};
 use aftercommit_inbox::driver::store::IntoInbox;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
 use aftercommit_inbox::{Consumer, Handler, InboxStore, shutdown_signal};
-use aftercommit_outbox::driver::{HasOutbox, check_settings};
-use aftercommit_outbox::{Relay, RelayError};
+use aftercommit_outbox::Relay;
+use aftercommit_outbox::driver::HasOutbox;
 
 pub use self::error::ServiceError;
 pub use self::handle::ServiceHandle;
 use self::program::ConsumerFactory;
+use self::relay::AnyRelay;
 use self::retry::Retry;
+use crate::connect::{ConnectError, product_of};
 #[cfg(feature = "endpoints")]
 use crate::endpoints::{Endpoints, InstallError};
 
@@ -59,9 +63,7 @@ pub(crate) struct Parts<S: InboxStore> {
     pub(crate) broker: BrokerSource,
     pub(crate) previous_broker: Option<Secret>,
     pub(crate) consumers: Vec<Member<S>>,
-    pub(crate) relay: Option<StartRelay>,
-    /// The relay starts last, so its settings are checked in advance.
-    invalid_relay_setting: Option<ConfigError>,
+    pub(crate) relay: Option<Box<dyn AnyRelay>>,
     handle: ServiceHandle,
     retry: Retry,
     /// Whether it tests the server that it does not use while it is idle.
@@ -69,8 +71,6 @@ pub(crate) struct Parts<S: InboxStore> {
     concurrent_starts: usize,
     migrates: bool,
     declares: bool,
-    /// Who creates the queues if the service declares them.
-    declared_queues: Queues,
     /// `None` if it is left to the default.
     prunes: Option<bool>,
     /// For how long an event can be published again.
@@ -87,6 +87,15 @@ pub(crate) struct Member<S: InboxStore> {
     pub(crate) definition: Definition<S>,
 }
 
+impl<S: InboxStore> Member<S> {
+    fn routes(&self) -> Vec<RouteSummary> {
+        match &self.definition {
+            Definition::Built(consumer) => consumer.routes(),
+            Definition::Factory(factory) => factory.routes(),
+        }
+    }
+}
+
 pub(crate) enum Definition<S: InboxStore> {
     Built(Box<Consumer<S>>),
     Factory(Arc<dyn ConsumerFactory<S>>),
@@ -97,14 +106,19 @@ pub(crate) enum BrokerSource {
     Connected(Arc<dyn Broker>),
 }
 
+impl BrokerSource {
+    pub(crate) fn product(&self) -> Result<&'static str, ConnectError> {
+        match self {
+            Self::Url(url) => Ok(product_of(url.expose())?.name),
+            Self::Connected(broker) => Ok(broker.product()),
+        }
+    }
+}
+
 pub(crate) struct Brokers {
     current: Arc<dyn Broker>,
     previous: Option<Arc<dyn Broker>>,
 }
-
-/// Starts the relay with these required consumers and this topic prefix. It hides the outbox's type, so that a store needs an outbox only for a relay.
-type StartRelay = Box<dyn Fn(&Brokers, Vec<Subscription>, &str) -> StartingRelay + Send + Sync>;
-type StartingRelay = BoxFuture<'static, Result<aftercommit_outbox::Running, RelayError>>;
 
 impl<S: InboxStore + Clone> Service<S> {
     /// Creates a service on the broker that the [URL](crate::connect) selects. Nothing connects until it [runs](Self::run).
@@ -127,14 +141,12 @@ impl<S: InboxStore + Clone> Service<S> {
                 previous_broker: None,
                 consumers: Vec::new(),
                 relay: None,
-                invalid_relay_setting: None,
                 handle: ServiceHandle::new(),
                 retry: Retry::FOR_EVER,
                 has_probes: false,
                 concurrent_starts: 1,
                 migrates: true,
                 declares: true,
-                declared_queues: Queues::DeclaredNext,
                 prunes: None,
                 republishing: REPUBLISHING_TIME,
                 stores_failures: None,
@@ -161,8 +173,7 @@ impl<S: InboxStore + Clone> Service<S> {
         self
     }
 
-    /// Adds the relay of the store's outbox. It [requires](Relay::require_route) those of this service's consumers whose bindings the
-    /// broker shows.
+    /// Adds the relay of the store's outbox. It [requires](Relay::require_route) every consumer that the database has recorded.
     pub fn relay(self) -> Self
     where
         S: HasOutbox,
@@ -170,27 +181,15 @@ impl<S: InboxStore + Clone> Service<S> {
         self.relay_with(|relay| relay)
     }
 
-    /// Like [`relay`](Self::relay), with the settings that `configure` adds. A service has one relay, so a later call replaces it.
+    /// Like [`relay`](Self::relay), with the settings that `configure` adds. A service has one relay, so a later call adds to its settings.
     pub fn relay_with(mut self, configure: impl FnOnce(Relay<S::Outbox>) -> Relay<S::Outbox>) -> Self
     where
         S: HasOutbox,
     {
-        let relay = configure(Relay::new(self.parts.store.outbox()));
-        self.parts.invalid_relay_setting = check_settings(&relay).err();
+        let earlier = self.parts.relay.take().and_then(|relay| <Box<dyn Any>>::downcast(relay).ok());
+        let relay = configure(earlier.map_or_else(|| Relay::new(self.parts.store.outbox()), |relay| *relay));
         self.parts.republishing = relay.published_retention().unwrap_or(Duration::MAX).max(REPUBLISHING_TIME);
-        self.parts.relay = Some(Box::new(move |brokers, required, prefix| {
-            let mut relay = relay.clone();
-            if !prefix.is_empty() {
-                relay = relay.topic_prefix(prefix);
-            }
-            if let Some(previous) = &brokers.previous {
-                relay = relay.previous_broker(Arc::clone(previous));
-            }
-            for route in required {
-                relay = relay.require_route(route);
-            }
-            Box::pin(relay.start(Arc::clone(&brokers.current)))
-        }));
+        self.parts.relay = Some(Box::new(relay));
         self
     }
 

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::{Destination, EventType, Message};
+use aftercommit_core::{Broker as _, Destination, EventType, Message};
 use aftercommit_inbox::dead_letters::{Bulk, Query, State, StoredFailures};
 use aftercommit_inbox::driver::failures::Scope;
 use aftercommit_inbox::driver::test_mode;
@@ -78,10 +78,15 @@ struct Report {
 }
 
 impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
-    /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used.
+    /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used,
+    /// except that it refuses the subscriptions and routes that its kind of broker would.
     pub async fn start(mut service: Service<S>) -> Result<Self, TestError> {
         // Failures at the broker imply an order, which the test keeps.
         service.parts.apply_failure_storage();
+        let mut broker = TestBroker::like(service.parts.broker.product().ok());
+        for subscription in service.parts.consumers.iter().flat_map(|member| &member.subscriptions) {
+            broker.check_failure_storage(subscription).map_err(ServiceError::Config)?;
+        }
         let mut service =
             service.failures_in_database(true).topic_prefix("").shutdown_on(std::future::pending());
         #[cfg(feature = "endpoints")]
@@ -89,7 +94,7 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
         let handle = service.handle();
         let parts = &mut service.parts;
         let reports = watch::Sender::<Vec<_>>::default();
-        let mut broker = TestBroker::default();
+        parts.resolve_subscriptions(broker.product()).map_err(ServiceError::Config)?;
         for Member { subscriptions, definition } in &mut parts.consumers {
             let ([subscription], Definition::Built(consumer)) = (subscriptions.as_slice(), definition) else {
                 continue;

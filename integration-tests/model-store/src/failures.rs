@@ -130,6 +130,10 @@ impl FailureStore for Tables {
         auto_replays::replay(&self.0, scope, rows, request).await
     }
 
+    async fn toggle_set_aside(&self, rows: &[PendingReplay]) -> Result<(), StoreError> {
+        auto_replays::toggle_set_aside(&self.0, rows).await
+    }
+
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
         auto_replays::remove_triggers(&self.0, rows).await
     }

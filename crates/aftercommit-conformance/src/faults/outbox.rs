@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 
 use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError, Subscription};
-use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
 use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
 use aftercommit_outbox::{Cancellation, Event, OutboxStore};
 
@@ -74,6 +74,7 @@ forward! {
     async fn backlog(&self) -> Result<Backlog, StoreError>;
     async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError>;
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError>;
+    async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError>;
     async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError>;
     async fn now(&self) -> Result<OffsetDateTime, StoreError>;
     async fn route(&self, route: &Subscription) -> Result<Option<RouteRecord>, StoreError>;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{BoxError, Fault, Headers, StoreError, Subscription};
-use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
 use aftercommit_outbox::driver::{
     Backlog, ClaimRequest, Claimed, Destinations, Token, Unsent, Verdict, WakeHandle,
 };
@@ -329,6 +329,7 @@ forward! {
     async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError>;
     async fn forward_wake_ups(&self, relay: WakeHandle);
     async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError>;
+    async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError>;
     async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError>;
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError>;
     async fn now(&self) -> Result<OffsetDateTime, StoreError>;

@@ -1,11 +1,20 @@
 //! What a service and the `aftercommit` program set on a consumer beyond its public settings.
 
+use aftercommit_core::RouteSummary;
+
 use crate::consumer::Consumer;
 use crate::retention::{Pruning, Retention};
 use crate::scheduler::breaker::Selection;
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Consumer<S> {
+    /// Returns its handler's [routes](crate::Handler::routes).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routes(&self) -> Vec<RouteSummary> {
+        self.mode.routes().unwrap_or_default()
+    }
+
     /// Returns whether it derives a retention, or `None` if that is left to the default.
     #[doc(hidden)]
     #[must_use]
@@ -31,8 +40,7 @@ impl<S: InboxStore> Consumer<S> {
     #[doc(hidden)]
     #[must_use]
     pub const fn stated_keyless_order(mut self, is_ordered: bool) -> Self {
-        self.settings.ordered_keyless = is_ordered;
-        self.settings.states_keyless_order = true;
+        self.settings.ordered_keyless = Some(is_ordered);
         self
     }
 

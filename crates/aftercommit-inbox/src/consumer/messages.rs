@@ -17,7 +17,8 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// The policy that an earlier deployment used. A message that the inbox has under that id stays a duplicate.
+    /// The policy that an earlier deployment used. A message that the inbox has under that id stays a duplicate. A start with a
+    /// changed policy is refused without it, until the consumer's retention has passed, or else 7 days.
     ///
     /// It reads the message before any [converter](Self::converter). A transaction is preceded by one query if the two ids differ.
     #[must_use]
@@ -27,10 +28,17 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Says what an [id function](IdPolicy::from_fn) reads, such as `the field /eventId`. The database records the text, so that a
-    /// start warns when it has changed. Default: all functions count as the same.
+    /// start is refused when it has changed. Default: all functions count as the same.
     #[must_use]
     pub fn describe_ids(mut self, text: impl Into<String>) -> Self {
         self.settings.id_function = Some(text.into());
+        self
+    }
+
+    /// Gives the function of [`former_ids`](Self::former_ids) the text that it had as [`describe_ids`](Self::describe_ids).
+    #[must_use]
+    pub fn describe_former_ids(mut self, text: impl Into<String>) -> Self {
+        self.settings.former_id_function = Some(text.into());
         self
     }
 
@@ -90,7 +98,7 @@ impl<S: InboxStore> Consumer<S> {
     /// Default: they run concurrently.
     #[must_use]
     pub const fn ordered_keyless(mut self) -> Self {
-        self.settings.ordered_keyless = true;
+        self.settings.ordered_keyless = Some(true);
         self
     }
 

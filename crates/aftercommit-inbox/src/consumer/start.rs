@@ -16,10 +16,10 @@ use crate::consumer::handle::Running;
 use crate::consumer::worker::{Shared, Worker};
 use crate::consumer::{AnyConsumer, Consumer};
 use crate::deployment::choices::{Candidate, Reviewer, Syntax, keep_recorded_order};
-use crate::deployment::has_inbox;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
+use crate::deployment::{Wiring, has_inbox};
 use crate::error::ConsumerError;
-use crate::failures::Storage;
+use crate::failures::{Storage, other_routes};
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
@@ -171,13 +171,14 @@ async fn start(
     consumer.settings.resolve(consumer.mode.is_leased());
     let sizes = share_limits(&consumer, &mut subscriptions)?;
     consumer.store.check().await?;
-    apply_defaults(&mut consumer, &*broker, &mut subscriptions).await?;
+    let keyless_orders = apply_defaults(&mut consumer, &*broker, &mut subscriptions).await?;
     if let Some(retention) = &consumer.retention {
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
         // A duplicate may be applied while its original waits.
         consumer.settings.max_retry_after = consumer.settings.max_retry_after.min(retention.age / 2);
     }
-    let routes = consumer.mode.routes();
+    let routes = consumer.mode.routes().unwrap_or_default();
+    subscriptions.iter_mut().for_each(|subscription| subscription.identify_handler(&routes));
     let mut startup = Startup::begin(&consumer, &*broker, &subscriptions).await?;
     consumer.settings.ticks = Ticks(consumer.store.shared_state().first_tick);
     let sessions = Sessions::new(&*consumer.store, !consumer.mode.is_leased());
@@ -189,12 +190,21 @@ async fn start(
     for (index, (subscription, sizes)) in subscriptions.iter().zip(sizes).enumerate() {
         let shares_inbox =
             subscriptions.iter().filter(|other| other.consumer == subscription.consumer).count() > 1;
-        let (mut worker, maintenance) =
-            prepare(Arc::clone(&shared), subscription.clone(), &instance, sizes, shares_inbox).await?;
+        let keeps_keyless_order = keyless_orders[index];
+        let (mut worker, maintenance) = prepare(
+            Arc::clone(&shared),
+            subscription.clone(),
+            &instance,
+            sizes,
+            shares_inbox,
+            keeps_keyless_order,
+        )
+        .await?;
         worker.settings.second_inbox = startup.second_inbox(subscription);
         worker.settings.original_source = startup.original_source(subscription, &*shared.broker);
         let details = Details {
-            routes: routes.as_deref(),
+            routes: &routes,
+            has_inbox: !worker.subscription.is_new_consumer,
             settings: &worker.settings,
             retention: shared.consumer.retention_age(),
         };
@@ -203,20 +213,28 @@ async fn start(
         prepared.push((worker, maintenance, opened));
     }
     startup.finish().await?;
-    for (worker, maintenance, _) in &mut prepared {
+    let mut has_new_types = false;
+    for (_, maintenance, _) in &mut prepared {
         maintenance.register().await?;
+        has_new_types |= maintenance.record_first_wiring().await?;
+    }
+    if has_new_types {
+        sleep(other_routes::MAX_AGE).await;
+    }
+    for (worker, ..) in &mut prepared {
         worker.prepare_run().await?;
     }
     let running = prepared.into_iter().map(|(worker, maintenance, opened)| worker.spawn(maintenance, opened));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
 }
 
-/// Completes the settings that depend on the record of the deployment or on the broker.
+/// Completes the settings that depend on the record of the deployment or on the broker. Returns for each subscription whether it
+/// keeps a recorded order of its messages without a key.
 async fn apply_defaults(
     consumer: &mut AnyConsumer,
     broker: &dyn Broker,
     subscriptions: &mut [Subscription],
-) -> Result<(), ConsumerError> {
+) -> Result<Vec<bool>, ConsumerError> {
     let pruning = consumer.settings.pruning;
     let derives_retention =
         consumer.retention.is_none() && matches!(pruning, Pruning::Unstated | Pruning::Enabled);
@@ -224,10 +242,11 @@ async fn apply_defaults(
         (derives_retention && pruning == Pruning::Unstated).then_some(REPUBLISHING_TIME);
     let records = consumer.store.consumer_control().deployments().await?;
     let mut choices = Vec::new();
+    let mut keyless_orders = Vec::new();
     for subscription in &mut *subscriptions {
-        subscription.orders_keyless = keep_recorded_order(&records, broker, subscription, &consumer.settings);
+        keyless_orders.push(keep_recorded_order(&records, broker, subscription, &consumer.settings));
         let candidate = Candidate { subscription, syntax: Syntax::Rust, default_republishing };
-        let review = Reviewer { store: &*consumer.store, broker, candidate }.review().await?;
+        let review = Reviewer::new(&*consumer.store, broker, candidate).review().await?;
         Choice::add_new(&mut choices, review.choices);
     }
     if !choices.is_empty() {
@@ -241,7 +260,7 @@ async fn apply_defaults(
                 retention => retention.unwrap_or_default(),
             };
     }
-    Ok(())
+    Ok(keyless_orders)
 }
 
 fn cannot_verify(reason: &str) -> ConsumerError {
@@ -286,14 +305,17 @@ async fn prepare(
     instance: &str,
     sizes: Sizes,
     shares_inbox: bool,
+    keeps_keyless_order: bool,
 ) -> Result<(Worker, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
     let mut settings = consumer.settings.clone();
     let orders_keyless = subscription.order() == KeyOrder::WithKeyless;
-    if orders_keyless && !settings.ordered_keyless {
+    if orders_keyless && !settings.orders_keyless() {
         settings.keyless_warning = Some(Arc::new(Once::new()));
     }
-    settings.ordered_keyless |= orders_keyless || subscription.orders_keyless;
+    if orders_keyless || keeps_keyless_order {
+        settings.ordered_keyless = Some(true);
+    }
     if subscription.requires_order && settings.hooks.key.is_some() {
         tracing::info!(
             "{} derives its keys from the messages, so each key is ordered only within a queue or partition of {}",
@@ -301,9 +323,9 @@ async fn prepare(
             subscription.source
         );
     }
-    let failures = Storage::open(consumer, &mut subscription, &settings).await?;
+    let failures = Storage::open(consumer, broker.product(), &mut subscription, &settings).await?;
     subscription.is_new_consumer = !has_inbox(&*consumer.store, &subscription.consumer).await?;
-    subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
+    subscription.orders_keyless = settings.orders_keyless() || settings.hooks.key.is_some();
     settings.rebuild_obstacle = rebuild_obstacle(consumer);
     let topology = TopologyCheck::new(consumer.store.shared_state().unchecked);
     let refused = topology.run(&**broker, &subscription).await?;
@@ -317,14 +339,17 @@ async fn prepare(
         max_batch: settings.max_batch,
         prefetch: sizes.prefetch,
         can_add_lanes: store.max_sessions() > 1,
-        ordered_keyless: settings.ordered_keyless,
+        ordered_keyless: settings.orders_keyless(),
     };
     // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
     let has_advice = !mode.is_leased() && settings.rate_limit.is_none();
     let reports_progress = retention.is_some() || settings.lag_every.is_some();
     let load = Load::default();
     let intake = Arc::new(Intake::new(reports_progress));
+    let routes = mode.routes().unwrap_or_default();
     let maintenance = Maintenance {
+        wiring: Wiring::new(&subscription, &routes),
+        ignored_types: routes.into_iter().filter(|it| it.is_ignored).filter_map(|it| it.event_type).collect(),
         broker: Arc::clone(broker),
         subscription: subscription.clone(),
         instance: instance.to_owned(),

@@ -162,9 +162,7 @@ impl Worker {
     pub(super) async fn prepare_run(&mut self) -> Result<(), StoreError> {
         let control = self.shared.consumer.store.consumer_control();
         self.rebuild = Rebuild::find(control, &self.subscription.consumer).await?;
-        // Where keys block, every message looks its key up in the database.
-        let is_unblocked = self.failures.stores_failures && !self.failures.scope.blocks_keys;
-        if is_unblocked
+        if self.failures.stores_failures
             && let Some(auto_replays) = &self.failures.auto_replays
             && let Err(error) = auto_replays.refresh().await
         {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aftercommit_core::Destination;
 use aftercommit_core::driver::facts::{Loss, RelayHeartbeat};
 use time::OffsetDateTime;
 
@@ -204,4 +205,22 @@ pub struct EventBacklog {
     pub failed: u64,
     /// When the oldest of those occurred.
     pub oldest_failed: Option<OffsetDateTime>,
+}
+
+/// The events for one destination that are still to be published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnpublishedEvents {
+    /// The destination, without a relay's topic prefix.
+    pub destination: Destination,
+    /// Their number.
+    pub events: u64,
+}
+
+impl UnpublishedEvents {
+    /// Creates an entry.
+    #[must_use]
+    pub const fn new(destination: Destination, events: u64) -> Self {
+        Self { destination, events }
+    }
 }

@@ -287,7 +287,7 @@ impl BrokerMove {
         let is_on_previous = |it: &Deployment| it.is_of(new, &identity.kind) && it.precedes(new, &identity);
         if !record.is_of(new, &identity.kind) {
             // Without a service, the new source may have no record yet.
-            let mut successor = Deployment::announced(new, &identity.kind);
+            let mut successor = Deployment::announced(new, &identity);
             successor.replace_queue(record);
             control.add_deployment(&successor).await?;
             control.forget_deployment(record).await?;

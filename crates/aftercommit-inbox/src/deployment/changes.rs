@@ -1,30 +1,56 @@
-//! The warnings that follow from comparing a start with the previous one.
+//! Compares the settings of a start with those of the previous one.
 
+use std::time::Duration;
+
+use aftercommit_core::ConfigError;
 use aftercommit_core::driver::inert;
 
 use super::{Deployment, Stage};
+use crate::environment;
+use crate::retention::REPUBLISHING_TIME;
 
-/// Returns one warning for each change that can lose, double or reorder an effect. `former_ids` are those that the consumer still
-/// looks up.
-pub(super) fn warnings(
+const LOOK_UP: &str = "set former_id in a config file, or Consumer::former_ids in Rust";
+
+/// Refuses an id rule under which a handled message would count as new. `former` describes the ids that are looked up too.
+pub(super) fn check_ids(
     name: &str,
     before: &Deployment,
     now: &Deployment,
-    former_ids: Option<&str>,
-) -> Vec<String> {
-    let mut warnings = Vec::from_iter(possible_rename(name, now));
+    former: Option<&str>,
+) -> Result<(), ConfigError> {
+    let invalid = |reason| Err(ConfigError::Invalid { what: "the id rule", reason });
+    let is_looked_up = |ids: &str| ids == now.ids || Some(ids) == former;
+    let source = &now.source;
+    if before.stage == Stage::Started && !is_looked_up(&before.ids) {
+        return invalid(format!(
+            "{name} has identified the messages of {source} by {}, and now would by {}, so one that arrives again would be handled \
+             again; restore that rule, or keep looking it up: {LOOK_UP}",
+            inert(&before.ids),
+            now.ids
+        ));
+    }
+    let Some((replaced, replaced_at)) = &before.replaced_ids else { return Ok(()) };
+    let age = environment::now_utc().unix_timestamp() - replaced_at;
+    let age = Duration::from_secs(age.try_into().unwrap_or(0));
+    let remaining = now.retention.unwrap_or(REPUBLISHING_TIME).saturating_sub(age);
+    if remaining.is_zero() || is_looked_up(replaced) {
+        return Ok(());
+    }
+    invalid(format!(
+        "{name} has recently identified the messages of {source} by {}, and one of those can still arrive again; keep looking that \
+         rule up for {} h more: {LOOK_UP}",
+        inert(replaced),
+        remaining.as_secs().div_ceil(3600)
+    ))
+}
+
+/// Returns one warning for each change that the program states, or that cannot be told from a refactoring.
+pub(super) fn warnings(name: &str, before: &Deployment, now: &Deployment) -> Vec<String> {
+    let mut warnings = Vec::new();
     if before.stage != Stage::Started {
         return warnings;
     }
     let source = &now.source;
-    if before.broker_identity().differs_from(&now.broker_identity()) {
-        warnings.push(format!(
-            "{name} has read {source} on {}, and now reads it on {}; if that is another broker, keep an instance on the first until \
-             it is drained",
-            inert(before.broker_identity()),
-            now.broker_identity()
-        ));
-    }
     let has_lost_order = before.is_ordered && !now.is_ordered;
     if has_lost_order || (before.blocks_keys && !now.blocks_keys) {
         let fix = if has_lost_order { "remove `unordered`" } else { "restore blocking keys" };
@@ -39,58 +65,14 @@ pub(super) fn warnings(
              ones remain in the database, and `aftercommit dlq` needs `--failures database` for them"
         ));
     }
-    if before.ids != now.ids && former_ids != Some(&before.ids) {
+    if let (Some(earlier), Some(current)) = (before.crates.first(), now.crates.first())
+        && before.crates.is_disjoint(&now.crates)
+    {
         warnings.push(format!(
-            "{name} identified the messages of {source} by {} at its last start, and now by {}, so a redelivered one is handled \
-             again, and one whose new id is not unique is skipped; restore that, or in Rust pass the earlier policy to Consumer::former_ids",
-            inert(&before.ids),
-            now.ids
+            "{name} had its handlers of {source} in the crate {} at its last start, and now has them in {current}; unless this deploy \
+             moves them, two services use one consumer name and each takes the other's messages: give each its own name",
+            inert(earlier),
         ));
     }
-    warnings.extend(missing_routes(name, before, now));
     warnings
-}
-
-/// The names of the other consumers that have read the same source.
-pub(super) fn others_on_source(records: &[Deployment], own: &Deployment) -> Vec<String> {
-    let identity = own.broker_identity();
-    let has_same_source =
-        |other: &Deployment| other.source == own.source && !other.broker_identity().differs_from(&identity);
-    let others =
-        records.iter().filter(|it| it.has_run() && !own.has_name(&it.consumer) && has_same_source(it));
-    others.map(|other| inert(&other.consumer).to_string()).collect()
-}
-
-pub(super) fn shared_queue(name: &str, queue: &str, others: &[String]) -> String {
-    format!(
-        "{name} reads the queue {queue}, which {} has also read; a queue gives each message to only one consumer, so each misses the \
-         other's messages: give each consumer a queue of its own, or run `aftercommit inbox forget` for a retired one",
-        others.join(" and ")
-    )
-}
-
-fn possible_rename(name: &str, record: &Deployment) -> Option<String> {
-    let first = inert(record.possible_originals.first()?);
-    let others = Vec::from_iter(record.possible_originals.iter().map(|other| inert(other).to_string()));
-    Some(format!(
-        "{name} is a new consumer of messages that {} has also consumed in this database, and its own inbox does not prevent \
-         handling them again; if it was renamed, set renamed_from to its original name, such as \"{first}\", and otherwise set \
-         confirm_new_consumer",
-        others.join(" and ")
-    ))
-}
-
-/// Two services with one consumer name have different routes, and each takes messages that the other needs.
-fn missing_routes(name: &str, before: &Deployment, now: &Deployment) -> Option<String> {
-    let is_kept = |route: &String| now.routes.iter().flatten().any(|current| current == route);
-    let missing = before.routes.iter().flatten().filter(|route| !is_kept(route));
-    let missing = Vec::from_iter(missing.map(|route| inert(route).to_string()));
-    (!missing.is_empty()).then(|| {
-        format!(
-            "{name} had routes on {} at its last start that this instance lacks: {}; unless this deploy removes or moves them, \
-             another service uses the same consumer name and each takes the other's messages: give each its own name",
-            now.source,
-            missing.join(", ")
-        )
-    })
 }

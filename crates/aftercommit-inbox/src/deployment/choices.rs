@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use aftercommit_core::driver::Choice;
 use aftercommit_core::{Broker, BrokerError, Finding, KeyOrder, Severity, StoreError, Subscription};
+use tokio::sync::OnceCell;
 
 use super::{Deployment, Stage};
 use crate::control::store::InstanceState;
@@ -70,7 +71,7 @@ pub async fn review<S: InboxStore>(
     broker: &dyn Broker,
     candidate: Candidate<'_>,
 ) -> Result<Review, ConsumerError> {
-    Reviewer { store, broker, candidate }.review().await
+    Reviewer::new(store, broker, candidate).review().await
 }
 
 /// Gives a subscription that states no order the stricter one of its record, so that omitting a call changes nothing. Returns whether
@@ -85,8 +86,7 @@ pub(crate) fn keep_recorded_order(
     let Some(record) = started_record(records, broker, subscription).filter(|_| has_default_order) else {
         return false;
     };
-    let lacks_keyless_order =
-        record.orders_keyless && !settings.ordered_keyless && !settings.states_keyless_order;
+    let lacks_keyless_order = record.orders_keyless && settings.ordered_keyless.is_none();
     if record.order() == KeyOrder::WithKeyless {
         *subscription = subscription.clone().ordered();
     } else if !lacks_keyless_order {
@@ -111,12 +111,17 @@ fn started_record<'a>(
 }
 
 pub(crate) struct Reviewer<'a> {
-    pub(crate) store: &'a dyn AnyStore,
-    pub(crate) broker: &'a dyn Broker,
-    pub(crate) candidate: Candidate<'a>,
+    store: &'a dyn AnyStore,
+    broker: &'a dyn Broker,
+    candidate: Candidate<'a>,
+    refusals_without_order: OnceCell<Vec<Finding>>,
 }
 
-impl Reviewer<'_> {
+impl<'a> Reviewer<'a> {
+    pub(crate) fn new(store: &'a dyn AnyStore, broker: &'a dyn Broker, candidate: Candidate<'a>) -> Self {
+        Self { store, broker, candidate, refusals_without_order: OnceCell::new() }
+    }
+
     pub(crate) async fn review(&self) -> Result<Review, ConsumerError> {
         let subscription = self.candidate.subscription;
         let mut records = self.store.consumer_control().deployments().await?;
@@ -202,8 +207,13 @@ impl Reviewer<'_> {
         if with_order.is_empty() {
             return Ok(None);
         }
-        let without_order = self.refusals(&subscription.clone().unordered()).await?;
+        let without_order = self.refusals_without_order().await?;
         Ok(with_order.into_iter().find(|finding| !without_order.contains(finding)))
+    }
+
+    async fn refusals_without_order(&self) -> Result<&Vec<Finding>, BrokerError> {
+        let unordered = self.candidate.subscription.clone().unordered();
+        self.refusals_without_order.get_or_try_init(|| self.refusals(&unordered)).await
     }
 
     /// The start would report these too, but only after the other choices are made.
@@ -252,9 +262,8 @@ impl Reviewer<'_> {
     }
 
     async fn source_settings(&self) -> Result<Vec<Choice>, BrokerError> {
-        let Candidate { subscription, syntax, .. } = self.candidate;
-        let refused = self.refusals(&subscription.clone().unordered()).await?;
-        let choices = refused.into_iter().filter_map(|finding| {
+        let syntax = self.candidate.syntax;
+        let choices = self.refusals_without_order().await?.iter().filter_map(|finding| {
             let name = finding.setting?;
             Some(Choice {
                 effect: format!("{} would be refused, because {}", finding.place, finding.what),

@@ -10,6 +10,8 @@ use aftercommit_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::wiring::WiringHistory;
+
 /// How much is known about a [`Deployment`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -42,8 +44,17 @@ pub struct Deployment {
     pub stage: Stage,
     /// The names that the consumer was [renamed](Subscription::renamed_from) to.
     pub names: BTreeSet<String>,
-    /// The consumers that had used its source when it was new, until it is [confirmed](Subscription::confirm_new_consumer) as new.
+    /// The consumers that had used its source when it started without [a confirmation](Subscription::confirm_new_consumer), which
+    /// release 0.4.0 allowed.
     pub possible_originals: BTreeSet<String>,
+    /// Whether its program has that confirmation. A rename of the program keeps it.
+    pub(super) is_confirmed_new: bool,
+    /// See [`Subscription::handler_id`].
+    pub(super) handler_id: Option<String>,
+    /// What its deployments have handled and bound.
+    pub wiring: WiringHistory,
+    /// Whether its instances are not listed while they run.
+    pub(super) lacks_heartbeats: bool,
     /// Whether it has [started at new messages](Subscription::start_at_new_messages).
     pub skips_history: bool,
     /// The oldest message of each partition at its first start.
@@ -62,7 +73,7 @@ pub struct Deployment {
     /// Whether its source gives each message to only one consumer. `None` until the broker has been asked.
     pub(super) is_queue: Option<bool>,
     /// Exchanges and keys.
-    pub(super) bindings: Vec<(String, String)>,
+    pub(crate) bindings: Vec<(String, String)>,
     pub(super) stores_failures: bool,
     pub(super) is_ordered: bool,
     /// Whether that order leaves out the messages without a key.
@@ -82,10 +93,12 @@ pub struct Deployment {
     pub(super) ids: String,
     /// Where earlier deployments did.
     pub(super) earlier_ids: BTreeSet<String>,
+    /// The last of those, and when it was replaced, in seconds since 1970.
+    pub(super) replaced_ids: Option<(String, i64)>,
     /// Whether some of its messages were ever recorded only under the name that it was renamed to.
     pub(super) has_second_inbox: bool,
-    /// See [`Handler::routes`](crate::Handler::routes).
-    pub(super) routes: Option<Vec<String>>,
+    /// The crates of its routes' functions.
+    pub(super) crates: BTreeSet<String>,
 }
 
 impl Deployment {
@@ -171,10 +184,11 @@ impl Deployment {
         Ok(subscription)
     }
 
-    pub(super) fn announced(subscription: &Subscription, broker: &str) -> Self {
+    pub(super) fn announced(subscription: &Subscription, broker: &BrokerIdentity) -> Self {
         Self {
             consumer: subscription.consumer.to_string(),
-            broker: broker.to_owned(),
+            broker: broker.kind.clone(),
+            broker_names: broker.names.clone(),
             source: subscription.source.clone(),
             stage: Stage::Announced,
             bindings: subscription.bindings.iter().map(|it| (it.from.clone(), it.key.clone())).collect(),
@@ -188,7 +202,9 @@ impl Deployment {
         self.original_source = Some(queue.original_source.as_ref().unwrap_or(&queue.source).clone());
     }
 
-    pub(crate) fn is_of(&self, subscription: &Subscription, broker: &str) -> bool {
+    /// Whether it is the record of this subscription on this kind of broker.
+    #[must_use]
+    pub fn is_of(&self, subscription: &Subscription, broker: &str) -> bool {
         self.consumer == subscription.consumer.as_str()
             && self.broker == broker
             && self.source == subscription.source
@@ -244,7 +260,7 @@ mod tests {
 
     fn queue(consumer: &str, key: &str) -> Deployment {
         let subscription = Subscription::new(consumer, consumer).unwrap().with_binding("orders", key);
-        Deployment::announced(&subscription, "queue")
+        Deployment::announced(&subscription, &BrokerIdentity::new("queue", Vec::new()))
     }
 
     #[test]

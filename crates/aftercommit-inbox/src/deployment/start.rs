@@ -6,15 +6,16 @@ use aftercommit_core::driver::chain;
 use aftercommit_core::history::{Log, Partition};
 use aftercommit_core::{
     Broker, BrokerError, ConfigError, ConsumerName, History, IdPolicy, IdSource, KeyOrder, MissingId,
-    Subscription,
+    RouteSummary, Subscription,
 };
 
-use super::announce::Announcement;
+use super::announce::{Announcement, Extent};
 use super::replacement::replaced_queues;
-use super::{Deployment, Queues, Stage, changes};
+use super::{Deployment, Stage, changes};
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::dead_letters::stored::retry_conflicts;
+use crate::environment;
 use crate::error::ConsumerError;
 use crate::retention::Pruning;
 use crate::settings::Settings;
@@ -29,7 +30,9 @@ pub(crate) struct Startup {
 
 /// What a consumer adds to the record of its subscription.
 pub(crate) struct Details<'a> {
-    pub(crate) routes: Option<&'a [String]>,
+    pub(crate) routes: &'a [RouteSummary],
+    /// Whether the inbox shows a message that it has handled.
+    pub(crate) has_inbox: bool,
     pub(crate) settings: &'a Settings,
     pub(crate) retention: Option<std::time::Duration>,
 }
@@ -40,8 +43,7 @@ impl Startup {
         broker: &dyn Broker,
         subscriptions: &[Subscription],
     ) -> Result<Self, ConsumerError> {
-        let announcement =
-            Announcement::of(&*consumer.store, broker, subscriptions, Queues::MayExist).await?;
+        let announcement = Announcement::of(&*consumer.store, broker, subscriptions, Extent::Some).await?;
         replaced_queues(&announcement.records, subscriptions, &broker.identity(), None)?;
         Ok(Self { control: consumer.store.consumer_control(), announcement, changed: Vec::new() })
     }
@@ -60,7 +62,7 @@ impl Startup {
         let name = &successors.find(|record| is_new_name(&record.consumer))?.consumer;
         tracing::warn!(
             "{name} has also run with an inbox of its own, so a message in either inbox counts as handled; once {consumer}'s backlog \
-             is drained, delete that deployment's queue or group, and run `aftercommit inbox forget` for it"
+             is drained, run `aftercommit consumer retire` for {name}"
         );
         ConsumerName::new(name).ok()
     }
@@ -71,7 +73,7 @@ impl Startup {
         records.iter().find(|it| it.is_of(subscription, broker.product()))?.original_source.clone()
     }
 
-    /// Logs what has changed, and gives a new consumer its start position. `index` is the subscription's in [`begin`](Self::begin).
+    /// Refuses or logs what has changed, and gives a new consumer its start position. `index` is the subscription's in [`begin`](Self::begin).
     pub(crate) async fn compare(
         &mut self,
         broker: &dyn Broker,
@@ -82,8 +84,15 @@ impl Startup {
         let before = records.iter().find(|record| record.is_of(subscription, broker.product()));
         // A late instance must not restore the record that another has retired.
         let Some(before) = before.filter(|_| !subscription.is_draining) else { return Ok(()) };
-        let former_ids = details.settings.former_ids.as_ref().map(describe_ids);
+        let Settings { former_ids, former_id_function, .. } = details.settings;
+        let former_ids = former_ids
+            .as_ref()
+            .map(|policy| former_id_function.clone().unwrap_or_else(|| describe_ids(policy)));
         let mut now = started(before, broker, subscription, &details);
+        let name = subscription.name().as_str();
+        if details.has_inbox {
+            changes::check_ids(name, before, &now, former_ids.as_deref())?;
+        }
         let same_inbox = records.iter().filter(|record| record.consumer == now.consumer && record.has_run());
         let sources = Vec::from_iter(same_inbox.chain([before]).map(Deployment::describe_source));
         now.consumer_sources.extend(sources);
@@ -92,7 +101,7 @@ impl Startup {
                 Some(history) => Ok(history),
                 None => broker.history(subscription).await,
             };
-            now.is_queue = is_queue(&history);
+            now.is_queue = history.as_ref().ok().map(|history| matches!(history, History::None));
             now.skips_history &= subscription.starts_at_new_messages;
             begin(&*self.control, broker, subscription, history, &mut now).await?;
         }
@@ -107,17 +116,8 @@ impl Startup {
                 "it has also run with another inbox, so its own does not show which messages it has handled";
             now.rebuild_obstacle.get_or_insert_with(|| reason.to_owned());
         }
-        for warning in changes::warnings(subscription.name().as_str(), before, &now, former_ids.as_deref()) {
+        for warning in changes::warnings(name, before, &now) {
             tracing::warn!("{warning}");
-        }
-        let others = changes::others_on_source(records, &now);
-        let is_shared = !others.is_empty();
-        if is_shared && now.is_queue.is_none() {
-            now.is_queue = is_queue(&broker.history(subscription).await);
-        }
-        // In a log, each consumer has a position of its own.
-        if is_shared && now.is_queue == Some(true) {
-            tracing::warn!("{}", changes::shared_queue(subscription.name().as_str(), &now.source, &others));
         }
         if now != *before {
             self.changed.push(now);
@@ -127,8 +127,21 @@ impl Startup {
 
     /// Stores the records. It must precede the first message, because a consumer that stayed announced would skip to the end again.
     pub(crate) async fn finish(self) -> Result<(), ConsumerError> {
-        for record in &self.changed {
-            retry_conflicts(|| self.control.replace_deployment(record)).await?;
+        if self.changed.is_empty() {
+            return Ok(());
+        }
+        // Read again, because running instances change the wiring while a source is being opened.
+        let latest = self.control.deployments().await?;
+        for mut record in self.changed {
+            let has_same_key = |it: &&Deployment| {
+                it.consumer == record.consumer && it.broker == record.broker && it.source == record.source
+            };
+            if let Some(before) = latest.iter().find(has_same_key) {
+                record.wiring = before.wiring.clone();
+                record.wiring.dropped_bindings.extend(before.bindings.iter().cloned());
+                record.wiring.dropped_bindings.retain(|binding| !record.bindings.contains(binding));
+            }
+            retry_conflicts(|| self.control.replace_deployment(&record)).await?;
         }
         Ok(())
     }
@@ -141,24 +154,29 @@ fn started(
     subscription: &Subscription,
     details: &Details<'_>,
 ) -> Deployment {
+    let functions = details.routes.iter().flat_map(|route| &route.functions);
     let mut now = Deployment {
         stage: Stage::Started,
         names: before.names.clone(),
         possible_originals: before.possible_originals.clone(),
+        is_confirmed_new: subscription.is_confirmed_new,
+        handler_id: subscription.handler_id.clone(),
+        wiring: before.wiring.clone(),
+        lacks_heartbeats: !details.settings.operator_control,
         skips_history: before.skips_history,
         first_messages: before.first_messages.clone(),
         earlier_ids: before.earlier_ids.clone(),
+        replaced_ids: before.replaced_ids.clone(),
         source_id: before.source_id.clone(),
         is_queue: before.is_queue,
         original_source: before.original_source.clone(),
         consumer_sources: before.consumer_sources.clone(),
         retention: details.retention,
         rebuild_obstacle: details.settings.rebuild_obstacle.clone(),
-        broker_names: broker.identity().names,
         stores_failures: !subscription.has_failures_at_broker(),
         is_ordered: subscription.requires_order,
         is_ordered_by_key: subscription.order() == KeyOrder::ByKey,
-        orders_keyless: details.settings.ordered_keyless,
+        orders_keyless: details.settings.orders_keyless(),
         prunes: details.settings.pruning != Pruning::Disabled,
         has_strict_defaults: true,
         allowed_settings: subscription.allowed_settings.clone(),
@@ -168,8 +186,8 @@ fn started(
         checks_broker_retention: subscription.inbox_retention.is_some(),
         ids: details.settings.id_function.clone().unwrap_or_else(|| describe_ids(&details.settings.ids)),
         has_second_inbox: before.has_second_inbox || details.settings.second_inbox.is_some(),
-        routes: details.routes.map(<[String]>::to_vec),
-        ..Deployment::announced(subscription, broker.product())
+        crates: functions.filter_map(|path| path.split("::").next()).map(str::to_owned).collect(),
+        ..Deployment::announced(subscription, &broker.identity())
     };
     if *subscription.name() != subscription.consumer {
         now.names.insert(subscription.name().to_string());
@@ -179,12 +197,10 @@ fn started(
     }
     if before.stage == Stage::Started && before.ids != now.ids {
         now.earlier_ids.insert(before.ids.clone());
+        let replaced_at = environment::now_utc().unix_timestamp();
+        now.replaced_ids = details.has_inbox.then(|| (before.ids.clone(), replaced_at));
     }
     now
-}
-
-fn is_queue(history: &Result<History, BrokerError>) -> Option<bool> {
-    history.as_ref().ok().map(|history| matches!(history, History::None))
 }
 
 /// Databases store the result, so it must not change.

@@ -13,18 +13,22 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::other_routes::OtherRoutes;
 use super::poller::MAX_LEASE;
 use super::{
-    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State, Trigger, Unfinished,
+    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, RouteWait, Scope, State, Trigger,
+    Unfinished,
 };
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
+use crate::dead_letters::objection::Objection;
 use crate::dead_letters::{DEFAULT_RETENTION, StoredFailures};
-use crate::handler::mode::Mode;
-use crate::panic::catch;
 
 /// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
 const MAX_PROVISIONAL: usize = 1000;
+
+/// How many rows one transaction sets aside or restores.
+const TOGGLE_ROWS: usize = 200;
 
 pub(crate) struct AutoReplays {
     store: Arc<dyn FailureStore>,
@@ -33,7 +37,7 @@ pub(crate) struct AutoReplays {
     retry_time: Duration,
     admin: StoredFailures,
     control: Arc<dyn ConsumerControl>,
-    mode: Arc<Mode>,
+    other_routes: Arc<OtherRoutes>,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
     /// Notified when a lane has stored one.
@@ -63,6 +67,7 @@ impl AutoReplays {
         store: &Arc<dyn FailureStore>,
         scope: &Scope,
         subscription: &Subscription,
+        other_routes: &Arc<OtherRoutes>,
     ) -> Self {
         let retention = consumer.retention_age().unwrap_or(DEFAULT_RETENTION);
         Self {
@@ -71,16 +76,10 @@ impl AutoReplays {
             retry_time: subscription.retry.longest(),
             admin: StoredFailures::of(consumer.store.failure_admin()).retention(retention),
             control: consumer.store.consumer_control(),
-            mode: Arc::clone(&consumer.mode),
+            other_routes: Arc::clone(other_routes),
             provisional: Mutex::default(),
             stored: Notify::new(),
         }
-    }
-
-    pub(crate) fn lacks(&self, route: &MissingRoute) -> bool {
-        let has_route = catch(|| self.mode.has_route(route.event_type.as_deref(), route.version.as_deref()));
-        // After a panic, the route counts as missing, which runs nothing.
-        !has_route.unwrap_or(false)
     }
 
     /// When the latest successful call of any instance began. `own` is the one that this instance knows.
@@ -146,14 +145,23 @@ impl AutoReplays {
         !self.provisional.lock().is_empty()
     }
 
-    /// Reads the triggers. Cancel safe.
+    /// Reads the triggers. It first sets the rows aside whose route has no running instance, and restores those whose route this
+    /// instance has. Cancel safe.
     pub(super) async fn read(&self) -> Result<Triggered, StoreError> {
         let mut triggered = Triggered::default();
         for trigger in self.store.triggers(&self.scope).await? {
             match &trigger {
                 Trigger::Traffic => triggered.provisional = self.read_provisional().await?,
-                Trigger::Route(route) if self.lacks(route) => triggered.other_routes.push(trigger),
-                Trigger::Route(_) => triggered.routes.push(trigger),
+                Trigger::Route(route) if self.other_routes.has(route) => {
+                    let restored = self.restore(route).await?;
+                    if !triggered.routes.contains(&restored) {
+                        triggered.routes.push(restored);
+                    }
+                }
+                Trigger::Route(route) if route.wait == RouteWait::Rejected => {
+                    triggered.other_routes.push(trigger);
+                }
+                Trigger::Route(route) => self.set_aside_if_withdrawn(route).await?,
             }
         }
         let rows =
@@ -162,7 +170,38 @@ impl AutoReplays {
         Ok(triggered)
     }
 
-    /// Precedes a run, whose first message may have the key of a row that waits for traffic. Cancel safe.
+    /// Returns the trigger that the route's rows have once none is set aside.
+    async fn restore(&self, route: &MissingRoute) -> Result<Trigger, StoreError> {
+        if route.wait != RouteWait::SetAside {
+            return Ok(Trigger::Route(route.clone()));
+        }
+        self.toggle_all(route).await?;
+        Ok(Trigger::Route(MissingRoute { wait: RouteWait::Left, ..route.clone() }))
+    }
+
+    async fn set_aside_if_withdrawn(&self, route: &MissingRoute) -> Result<(), StoreError> {
+        let Some(event_type) = route.event_type.as_deref().filter(|_| route.wait == RouteWait::Left) else {
+            return Ok(());
+        };
+        self.other_routes.refresh().await?;
+        if self.other_routes.wait_of(event_type) == Some(RouteWait::Left) {
+            return Ok(());
+        }
+        self.toggle_all(route).await
+    }
+
+    async fn toggle_all(&self, route: &MissingRoute) -> Result<(), StoreError> {
+        let triggers = [Trigger::Route(route.clone())];
+        let mut from = 0;
+        loop {
+            let rows = self.store.pending_replays(&self.scope, &triggers, from, TOGGLE_ROWS).await?;
+            let Some(last) = rows.last() else { return Ok(()) };
+            from = last.id + 1;
+            self.store.toggle_set_aside(&rows).await?;
+        }
+    }
+
+    /// Precedes a run, whose first message may have the key of a row that waits for traffic or is set aside. Cancel safe.
     pub(crate) async fn refresh(&self) -> Result<(), StoreError> {
         self.read().await.map(drop)
     }
@@ -202,11 +241,15 @@ impl AutoReplays {
             return Ok(rows);
         }
         // Those dead letters then have an objection.
-        let changed = self.store.keep_changed_keys(&self.scope, &rows).await?;
+        let keep_order = Vec::from_iter(rows.iter().filter(|row| !row.was_left()).cloned());
+        let changed = self.store.keep_changed_keys(&self.scope, &keep_order).await?;
         let objections = self.admin.objections(dead).await?;
         let mut kept = Vec::new();
         rows.retain(|row| {
-            let objection = objections.get(&row.id);
+            let is_of_order = |it: &Objection| {
+                matches!(it, Objection::Overtaken | Objection::MaybeOvertaken | Objection::Blocked)
+            };
+            let objection = objections.get(&row.id).filter(|it| !(row.was_left() && is_of_order(it)));
             if objection.is_some_and(|objection| objection.blocks_key()) {
                 blocked.insert(row.key_id);
             }

@@ -93,6 +93,13 @@ impl KeyId {
     pub fn parse(text: &str) -> Option<Self> {
         u128::from_str_radix(text, 16).ok().map(Self)
     }
+
+    /// Returns the id under which this key's rows are [set aside](super::RouteWait::SetAside), and for that id the key's own.
+    /// Databases store the result, so it must not change.
+    #[must_use]
+    pub const fn set_aside(self) -> Self {
+        Self(!self.0)
+    }
 }
 
 impl std::fmt::Display for KeyId {

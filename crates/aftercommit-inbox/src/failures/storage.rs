@@ -9,6 +9,7 @@ use aftercommit_core::{ConfigError, Delivery, Subscription};
 use super::auto_replays::AutoReplays;
 use super::blocked_keys::BlockedKeys;
 use super::delivery::KeyLease;
+use super::other_routes::OtherRoutes;
 use super::schedule::Schedule;
 use super::{DueRow, FailureStore, LeasedKey, Scope, stored_rows};
 use crate::consumer::AnyConsumer;
@@ -26,6 +27,7 @@ pub(crate) struct Storage {
     pub(crate) blocked_keys: Arc<BlockedKeys>,
     /// `None` in a test, where only the test runs a stored message again.
     pub(crate) auto_replays: Option<Arc<AutoReplays>>,
+    pub(crate) other_routes: Arc<OtherRoutes>,
     /// Whether failed deliveries from the broker become rows.
     pub(crate) stores_failures: bool,
     /// Whether it stores failures, or had rows at its start.
@@ -38,6 +40,7 @@ impl Storage {
     /// Takes the rows' part of the memory budget.
     pub(crate) async fn open(
         consumer: &AnyConsumer,
+        broker: &'static str,
         subscription: &mut Subscription,
         settings: &Settings,
     ) -> Result<Self, ConsumerError> {
@@ -58,20 +61,22 @@ impl Storage {
 
         let mut scope = Scope::of(subscription);
         let function = key_function(&scope, settings);
-        scope.key_rule = Some(if settings.ordered_keyless && subscription.passes_keyless_dead_letters() {
+        scope.key_rule = Some(if settings.orders_keyless() && subscription.passes_keyless_dead_letters() {
             KeyRule::passing_keyless_dead_letters(function)
         } else {
-            KeyRule::new(function, settings.ordered_keyless)
+            KeyRule::new(function, settings.orders_keyless())
         });
         let is_test = settings.hooks.test.is_some();
-        let auto_replays =
-            (!is_test).then(|| Arc::new(AutoReplays::new(consumer, &store, &scope, subscription)));
+        let other_routes = Arc::new(OtherRoutes::new(consumer, broker, subscription));
+        let auto_replays = (!is_test)
+            .then(|| Arc::new(AutoReplays::new(consumer, &store, &scope, subscription, &other_routes)));
         Ok(Self {
             store,
             scope,
             schedule: Arc::default(),
             blocked_keys: Arc::default(),
             auto_replays,
+            other_routes,
             stores_failures,
             expects_rows,
             max_bytes,
@@ -90,7 +95,7 @@ impl Storage {
 
 fn key_function(scope: &Scope, settings: &Settings) -> Option<(String, DeriveKeys)> {
     settings.hooks.key.as_ref()?;
-    let shared = Arc::new((scope.clone(), Settings { ordered_keyless: false, ..settings.clone() }));
+    let shared = Arc::new((scope.clone(), Settings { ordered_keyless: None, ..settings.clone() }));
     let derive: DeriveKeys = Box::new(move |messages| {
         let shared = Arc::clone(&shared);
         Box::pin(async move {

@@ -131,6 +131,10 @@ pub trait FailureStore: Send + Sync {
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError>;
 
+    /// Gives those of the dead letters whose trigger is unchanged their [other key and trigger](PendingReplay::toggled), and makes the
+    /// keys that they leave due.
+    async fn toggle_set_aside(&self, rows: &[PendingReplay]) -> Result<(), StoreError>;
+
     /// Removes the triggers of these dead letters, so that they wait for an operator.
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
 

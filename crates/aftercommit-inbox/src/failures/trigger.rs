@@ -22,13 +22,46 @@ pub struct MissingRoute {
     pub event_type: Option<String>,
     /// The schema version.
     pub version: Option<String>,
+    /// How its row waits.
+    pub wait: RouteWait,
 }
 
 impl MissingRoute {
     /// Creates a missing route.
     #[must_use]
-    pub const fn new(event_type: Option<String>, version: Option<String>) -> Self {
-        Self { event_type, version }
+    pub const fn new(event_type: Option<String>, version: Option<String>, wait: RouteWait) -> Self {
+        Self { event_type, version, wait }
+    }
+}
+
+/// How a dead letter waits for its route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteWait {
+    /// The handler rejects its type. It waits like any dead letter, and does not run by itself once it may be overtaken.
+    Rejected,
+    /// The handler would have taken it as one of all other types, but a running instance has a route for it. It waits like any
+    /// dead letter.
+    Left,
+    /// The same, but no running instance has that route. Its row has the [set-aside id](KeyId::set_aside) of its key, and so blocks
+    /// no message.
+    SetAside,
+}
+
+impl RouteWait {
+    /// The name under which it is stored.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Rejected => "route",
+            Self::Left => "left",
+            Self::SetAside => "set_aside",
+        }
+    }
+
+    /// Returns the variant with this [name](Self::as_str).
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Rejected, Self::Left, Self::SetAside].into_iter().find(|wait| wait.as_str() == name)
     }
 }
 
@@ -79,6 +112,23 @@ pub struct Stamp {
 }
 
 impl PendingReplay {
+    /// Returns the key's id and the trigger that it has after [`toggle_set_aside`](super::FailureStore::toggle_set_aside).
+    #[must_use]
+    pub fn toggled(&self) -> Option<(KeyId, MissingRoute)> {
+        let Some(Trigger::Route(route)) = &self.stamp.trigger else { return None };
+        let wait = match route.wait {
+            RouteWait::Rejected => return None,
+            RouteWait::Left => RouteWait::SetAside,
+            RouteWait::SetAside => RouteWait::Left,
+        };
+        Some((self.key_id.set_aside(), MissingRoute { wait, ..route.clone() }))
+    }
+
+    /// Whether it was left to another deployment's route, and so runs even if its key has continued.
+    pub(crate) fn was_left(&self) -> bool {
+        matches!(&self.stamp.trigger, Some(Trigger::Route(route)) if route.wait != RouteWait::Rejected)
+    }
+
     /// Creates an entry without the optional fields.
     #[must_use]
     pub fn new(id: i64, key_id: KeyId, state: State) -> Self {

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use aftercommit_core::{EventType, Failure, Message};
+use aftercommit_core::{EventType, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
@@ -95,7 +95,7 @@ where
         self.form.takes(message).is_ok_and(|is_taken| !is_taken)
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         Some(self.form.routes.describe())
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::trace;
-use aftercommit_core::{Failure, Message, erased_trait};
+use aftercommit_core::{Failure, Message, RouteSummary, erased_trait};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
@@ -29,7 +29,7 @@ erased_trait! {
     impl<S: InboxStore> for Arc<dyn Handler<S>> {
         fn ignores(&self, message: &Message) -> bool { (**self).ignores(message) }
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
-        fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn routes(&self) -> Option<Vec<RouteSummary>> { (**self).routes() }
         fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             (**self).has_route(event_type, version)
@@ -46,7 +46,7 @@ erased_trait! {
     impl<S: InboxStore> for Arc<dyn BatchHandler<S>> {
         fn ignores(&self, message: &Message) -> bool { (**self).ignores(message) }
         fn decode(&self, message: &Message) -> Result<(), Failure> { (**self).decode(message) }
-        fn routes(&self) -> Option<Vec<String>> { (**self).routes() }
+        fn routes(&self) -> Option<Vec<RouteSummary>> { (**self).routes() }
         fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { (**self).check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             (**self).has_route(event_type, version)

@@ -1,6 +1,6 @@
 //! Transactional mode and lease mode.
 
-use aftercommit_core::{ConfigError, Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message, RouteSummary};
 
 use crate::handler::call::AnyHandler;
 use crate::lease::Leasing;
@@ -20,7 +20,7 @@ impl Mode {
         matches!(self, Self::Leased(Leasing { is_verified: true, .. }))
     }
 
-    pub(crate) fn routes(&self) -> Option<Vec<String>> {
+    pub(crate) fn routes(&self) -> Option<Vec<RouteSummary>> {
         match self {
             Self::Transactional(AnyHandler::Single(handler)) => handler.routes(),
             Self::Transactional(AnyHandler::Batch(handler)) => handler.routes(),

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message, RouteSummary};
 use async_trait::async_trait;
 
 use crate::function::{EventFn, NoState};
@@ -172,7 +172,7 @@ impl<S: InboxStore> Handler<S> for Router<S> {
         self.0.find(message).is_ok_and(|found| found.handler().is_none_or(|handler| handler.ignores(message)))
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         Some(self.0.describe())
     }
 

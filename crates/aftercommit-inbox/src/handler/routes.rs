@@ -1,10 +1,10 @@
 //! The routing table of both modes: one handler for each event type and schema version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 
 use aftercommit_core::driver::envelope::header::EVENT_TYPE;
-use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message, RouteSummary};
 
 use crate::function::NoState;
 
@@ -55,17 +55,25 @@ pub(crate) struct Route<H, X> {
     /// The names of its functions, in the order in which they run.
     pub(crate) functions: Vec<&'static str>,
     needs_version: bool,
+    topic: Option<&'static str>,
 }
 
 impl<H, X> Route<H, X> {
     /// `F` is the application's function or handler.
     pub(crate) fn new<F>(target: Target<H, X>) -> Self {
-        Self { target, functions: vec![std::any::type_name::<F>()], needs_version: false }
+        Self { target, functions: vec![std::any::type_name::<F>()], needs_version: false, topic: None }
     }
 
     fn bind(self, state: &X) -> Route<H, NoState> {
-        let Self { target, functions, needs_version } = self;
-        Route { target: Target::Ready(target.bind(state)), functions, needs_version }
+        let Self { target, functions, needs_version, topic } = self;
+        Route { target: Target::Ready(target.bind(state)), functions, needs_version, topic }
+    }
+
+    fn describe(&self, event_type: Option<&str>) -> RouteSummary {
+        let mut summary = RouteSummary::new(event_type, false);
+        summary.topic = self.topic;
+        summary.functions.clone_from(&self.functions);
+        summary
     }
 
     /// `None` only if a function takes [`NoState`] itself as its state, which no application can create.
@@ -125,7 +133,7 @@ impl<H, X> Routes<H, X> {
     }
 
     pub(crate) fn event<E: EventType>(&mut self, route: Route<H, X>) {
-        self.insert(E::TYPE.to_owned(), E::VERSION, route);
+        self.insert(E::TYPE.to_owned(), E::VERSION, Route { topic: Some(E::TOPIC), ..route });
     }
 
     /// Removes the route of `E`, so that the caller can add to it.
@@ -183,23 +191,15 @@ impl<H, X> Routes<H, X> {
         self.rules.classifiers.iter().fold(failure, |failure, classify| classify(failure))
     }
 
-    /// Describes each route by what it handles and by the crate of its functions. That tells two services apart, and stays the same
-    /// when a function is moved or renamed.
-    pub(crate) fn describe(&self) -> Vec<String> {
-        let mut routes = Vec::new();
+    pub(crate) fn describe(&self) -> Vec<RouteSummary> {
+        let mut summaries = Vec::new();
         for (event_type, versions) in &self.versions {
-            for (version, route) in versions {
-                routes.push((format!("{event_type} version {version}"), route));
-            }
+            summaries.extend(versions.values().map(|route| route.describe(Some(event_type))));
         }
-        routes.extend(self.any_version.iter().map(|(event_type, route)| (event_type.clone(), route)));
-        routes.extend(self.fallback.iter().map(|route| ("the other types".to_owned(), route)));
-        let mut lines = BTreeSet::new();
-        for (what, route) in routes {
-            let crates = route.functions.iter().filter_map(|function| function.split("::").next());
-            lines.extend(crates.map(|name| format!("{what} (in {name})")));
-        }
-        Vec::from_iter(lines)
+        summaries.extend(self.any_version.iter().map(|(event_type, route)| route.describe(Some(event_type))));
+        summaries.extend(self.fallback.iter().map(|route| route.describe(None)));
+        summaries.extend(self.rules.ignored.iter().map(|(name, _)| RouteSummary::new(Some(name), true)));
+        summaries
     }
 
     /// Fails if a route was given a second function.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::envelope::{self, header};
-use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message};
+use aftercommit_core::{ConsumerName, Failure, HeaderValue, Message, RouteSummary};
 use async_trait::async_trait;
 use sha2::{Digest as _, Sha256};
 
@@ -203,7 +203,7 @@ where
         self.handler.circuit_breaker_ignores(message)
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         self.handler.routes()
     }
 

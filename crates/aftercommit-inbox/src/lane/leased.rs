@@ -45,7 +45,7 @@ impl Lane {
             // After a panic the message takes its lease, and decoding it then reports that.
             let is_ignored = catch(|| leasing.handler.ignores(&job.message)).unwrap_or(false);
             // A handler that became a lease handler during a rebuild must not repeat old effects.
-            job.is_ignored = is_ignored || job.is_rebuilt;
+            job.is_ignored = is_ignored || job.is_rebuilt || job.left.is_some();
             match self.acquire(leasing, &job).await {
                 Ok(()) => {
                     self.process_jobs(vec![job]).await;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{Delivery, FailureClass, Fault, MessageId};
+use aftercommit_core::{Delivery, FailureClass, Fault, Message, MessageId};
 use tokio::time::Instant;
 
 use crate::batch_members::ambiguity;
 use crate::convert::{convert, restore_fields};
 use crate::decide::{Reason, State};
 use crate::failures::{
-    Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows,
+    Attempt, MissingRoute, Record, RouteWait, Scope, Storage, StoredRow, Transition, Trigger, stored_rows,
 };
 use crate::job::{Job, Recorded};
 use crate::lane::Lane;
@@ -142,9 +142,14 @@ impl Lane {
         let storage = &*self.context.storage;
         transition.trigger = trigger(storage, job, reason, &transition);
         let scope = &storage.scope;
+        let is_set_aside =
+            matches!(&transition.trigger, Some(Trigger::Route(route)) if route.wait == RouteWait::SetAside);
         for delivery in &job.deliveries {
             let ids = job.id_error.is_none().then(|| (job.id.clone(), job.generated_key.clone()));
-            let record = record(scope, delivery, ids, job.message.event_type.clone());
+            let mut record = record(scope, delivery, ids, job.message.event_type.clone());
+            if is_set_aside {
+                record.key_id = record.key_id.set_aside();
+            }
             let arguments = (scope, record, StoredRow::of(delivery).map(|row| row.id), &transition);
             self.connection
                 .call(&arguments, |session, _, (scope, record, row, transition)| {
@@ -161,6 +166,7 @@ impl Lane {
             }
         }
         let blocks_key = match (transition.delay, &transition.gap) {
+            (None, _) if is_set_aside => false,
             (None, _) if transition.trigger == Some(Trigger::Traffic) => true,
             // The store records the next message of a new dead letter's key, and so has to see it.
             (None, _) => scope.dead_letters_block || stored_rows(&job.deliveries).next().is_none(),
@@ -191,17 +197,24 @@ pub(super) fn is_new(delivery: &Delivery) -> bool {
 
 /// What makes a job's row run again by itself.
 fn trigger(storage: &Storage, job: &Job, reason: &Reason, transition: &Transition) -> Option<Trigger> {
-    let auto_replays = storage.auto_replays.as_deref()?;
     let Reason::Attempt(failed, _, Recorded::No) = reason else { return None };
     let is_dead = transition.delay.is_none();
+    let route = |wait| {
+        let Message { event_type, schema_version, .. } = &*job.message;
+        MissingRoute::new(event_type.clone(), schema_version.clone(), wait)
+    };
+    if let Some(wait) = job.left.filter(|_| is_dead) {
+        return Some(Trigger::Route(route(wait)));
+    }
+    storage.auto_replays.as_ref()?;
     if failed.is_provisional {
         // A delay that the failure has named is kept whole.
         let has_named_delay = failed.returned.as_ref().is_some_and(|it| it.retry_delay().is_some());
         return (is_dead || !has_named_delay).then_some(Trigger::Traffic);
     }
-    let route = MissingRoute::new(job.message.event_type.clone(), job.message.schema_version.clone());
-    (is_dead && failed.class == FailureClass::Poison && auto_replays.lacks(&route))
-        .then_some(Trigger::Route(route))
+    let is_rejected = is_dead && failed.class == FailureClass::Poison;
+    let route = is_rejected.then(|| route(RouteWait::Rejected))?;
+    (!storage.other_routes.has(&route)).then_some(Trigger::Route(route))
 }
 
 fn transition(reason: &Reason, state: State) -> Option<Transition> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::handling::{Cause, Handling, detect_append};
-use aftercommit_core::{Failure, Message, erased_trait};
+use aftercommit_core::{Failure, Message, RouteSummary, erased_trait};
 use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
@@ -95,7 +95,7 @@ erased_trait! {
         fn circuit_breaker_ignores(&self, message: &Message) -> bool {
             self.handler.ignores(message) || self.handler.circuit_breaker_ignores(message)
         }
-        fn routes(&self) -> Option<Vec<String>> { self.handler.routes() }
+        fn routes(&self) -> Option<Vec<RouteSummary>> { self.handler.routes() }
         fn check_routes(&self) -> Result<(), aftercommit_core::ConfigError> { self.handler.check_routes() }
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             self.handler.has_route(event_type, version)

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use aftercommit_core::{ConfigError, Failure, Message};
+use aftercommit_core::{ConfigError, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
@@ -42,7 +42,7 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     }
 
     /// As [`Handler::routes`](crate::Handler::routes).
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         None
     }
 

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::error::Error;
 
-use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message};
+use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message, RouteSummary};
 use async_trait::async_trait;
 
 use super::{Lease, LeaseHandler};
@@ -171,7 +171,7 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
         }
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         Some(self.0.describe())
     }
 

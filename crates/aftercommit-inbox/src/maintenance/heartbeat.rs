@@ -169,6 +169,7 @@ impl Maintenance {
             last_error,
             last_error_at,
             conditions,
+            wiring: self.wiring.clone(),
             ..Instance::default()
         }
     }

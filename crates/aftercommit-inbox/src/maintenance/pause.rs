@@ -19,7 +19,7 @@ impl Maintenance {
     /// Called before the first message is received. An operator pauses and then lists the instances, and this does the reverse, so
     /// either the operator sees this instance or it sees the pause.
     pub(crate) async fn register(&self) -> Result<(), StoreError> {
-        if self.settings.rebuild_obstacle.is_some() {
+        if !self.settings.operator_control {
             return Ok(());
         }
         if let Err(error) = self.control.heartbeat(&self.describe(&Instance::default(), Duration::ZERO)).await

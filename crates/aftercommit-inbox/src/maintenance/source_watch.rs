@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout};
 
 use super::{Maintenance, SHORT_INTERVAL, pause};
 use crate::consumer::losses::Recorder;
-use crate::deployment::Deployment;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -101,13 +100,13 @@ impl SourceWatch<'_> {
         if self.id.as_ref() == Some(&id) {
             return Ok(());
         }
-        let record = self.record().await?;
+        let record = self.context.record().await?;
         let recorded_id = record.as_ref().and_then(|record| record.source_id.as_ref());
         if recorded_id.or(self.id.as_ref()).is_some_and(|known| *known != id) {
             self.report_loss().await;
         }
         // Read again, because reporting can outlast a deploy.
-        if let Some(mut record) = self.record().await?
+        if let Some(mut record) = self.context.record().await?
             && record.source_id.as_ref() != Some(&id)
         {
             record.source_id = Some(id.clone());
@@ -115,12 +114,6 @@ impl SourceWatch<'_> {
         }
         self.id = Some(id);
         Ok(())
-    }
-
-    async fn record(&self) -> Result<Option<Deployment>, StoreError> {
-        let Maintenance { broker, subscription, control, .. } = self.context;
-        let records = control.deployments().await?;
-        Ok(records.into_iter().find(|record| record.is_of(subscription, broker.product())))
     }
 
     async fn report_loss(&self) {

@@ -105,7 +105,9 @@ impl Pruner {
                     .then(|| format!("{source} has an old backlog, or an instance that is not ready"))
             })
         } else {
-            Some(format!("no instance consumes {source}; if it is retired, run `aftercommit inbox forget`"))
+            Some(format!(
+                "no instance consumes {source}; if it is retired, run `aftercommit consumer retire`"
+            ))
         };
         self.report(consumed_through.map(|through| recorded.now - through), reason);
     }

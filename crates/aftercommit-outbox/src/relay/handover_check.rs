@@ -30,9 +30,8 @@ pub(super) async fn check(
         );
         return Err(ConfigError::Invalid { what: "the change of broker", reason }.into());
     }
-    if let Some((identity, handover)) = previous
-        && let Some(obstacle) = handover.close(&[]).await?
-    {
+    let Some((identity, handover)) = previous else { return Ok(()) };
+    if let Some(obstacle) = handover.close(&[]).await? {
         return Err(RelayError::OtherBroker(format!(
             "{identity} is not closed yet, because {}",
             inert(obstacle)
@@ -40,7 +39,7 @@ pub(super) async fn check(
     }
     for relay in store.running_relays().await? {
         if let Some(other) =
-            relay.target.as_ref().filter(|it| it.conflicts_with(own) && is_postgres(it) != is_postgres(own))
+            relay.target.as_ref().filter(|it| it.conflicts_with(own) && !it.broker.differs_from(&identity))
         {
             let process = inert(relay.process());
             return Err(RelayError::OtherBroker(format!(

@@ -29,6 +29,8 @@ pub(crate) struct Heartbeats {
     pub(crate) id: String,
     pub(crate) target: RelayTarget,
     pub(crate) signals: ReportedSignals,
+    /// Down while a consumer keeps the relay from pruning.
+    pub(crate) pruning: Signal,
     pub(crate) stop: CancellationToken,
 }
 
@@ -41,14 +43,15 @@ impl Heartbeats {
         let _ = timeout(SHUTDOWN_DELAY, task).await;
     }
 
-    async fn send(self, mut others: OtherRelays) {
+    async fn send(self, others: OtherRelays) {
         let mut sent = RelayHeartbeat::default();
         let mut due = Instant::now();
         let mut has_warned = false;
         while !sent.has_stopped {
-            let current = self.describe(&sent.conditions);
+            let current = self.describe(&sent);
             if current != sent || Instant::now() >= due {
                 sent = current;
+                sent.number += 1;
                 due = Instant::now() + HEARTBEAT_INTERVAL;
                 match self.store.record_heartbeat(&sent).await {
                     Ok(()) if sent.has_stopped => {}
@@ -70,16 +73,19 @@ impl Heartbeats {
         }
     }
 
-    fn describe(&self, previous: &[Condition]) -> RelayHeartbeat {
+    fn describe(&self, previous: &RelayHeartbeat) -> RelayHeartbeat {
         let signals = self.signals.lock();
         let not_ready = signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
         let mut heartbeat = RelayHeartbeat::default();
         heartbeat.id = self.id.clone();
         heartbeat.has_stopped = self.stop.is_cancelled();
         heartbeat.target = Some(self.target.clone());
-        if let Some(reason) = not_ready {
-            let condition = Condition::new(ConditionKind::NotReady, &reason, OffsetDateTime::now_utc());
-            heartbeat.conditions.push(condition.continuing(previous));
+        heartbeat.number = previous.number;
+        let reasons =
+            [(ConditionKind::NotReady, not_ready), (ConditionKind::RetentionBlocked, self.pruning.reason())];
+        for (kind, reason) in reasons {
+            let condition = reason.map(|reason| Condition::new(kind, &reason, OffsetDateTime::now_utc()));
+            heartbeat.conditions.extend(condition.map(|it| it.continuing(&previous.conditions)));
         }
         heartbeat
     }

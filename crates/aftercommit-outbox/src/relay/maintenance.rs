@@ -15,8 +15,7 @@ pub(crate) struct Maintenance {
     pub(crate) store: RetryingStore,
     pub(crate) every: Duration,
     pub(crate) retention: Option<Duration>,
-    /// `None` if the relay republishes for no consumer.
-    pub(crate) prune_limit: Option<PruneLimit>,
+    pub(crate) prune_limit: PruneLimit,
     pub(crate) probe: BrokerProbe,
 }
 
@@ -36,11 +35,7 @@ impl Maintenance {
         self.store.stop.run_until_cancelled(self.probe.run(backlog.pending)).await;
         let Some(retention) = self.retention else { return Ok(()) };
         while !self.store.stop.is_cancelled() {
-            let pruned = match &self.prune_limit {
-                Some(limit) => limit.prune(retention, BATCH).await,
-                None => self.store.inner.prune(retention, BATCH).await,
-            };
-            let pruned = self.store.observe(pruned)?;
+            let pruned = self.store.observe(self.prune_limit.prune(retention, BATCH).await)?;
             self.store.metrics.pruned(pruned);
             if pruned < BATCH {
                 break;

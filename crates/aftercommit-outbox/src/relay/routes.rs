@@ -1,24 +1,31 @@
 //! Checks that events can reach the required consumers.
 //!
 //! A confirmation proves only that *some* queue has the event. So publishing pauses while a required queue or binding is missing,
-//! and resumes only once the events that the consumer may have missed are pending again; see [`history`].
+//! and resumes only once the events that the consumer may have missed are pending again; see [`history`]. A stopped consumer's
+//! missing queue only keeps those events from being pruned; see [`Requirement`].
 
 mod history;
+mod requirement;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::chain;
-use aftercommit_core::{Broker, BrokerError, Severity, Signal, StoreError, Subscription};
+use aftercommit_core::driver::{chain, inert};
+use aftercommit_core::{Broker, Signal, StoreError, Subscription};
 use futures_util::future::join_all;
 use time::OffsetDateTime;
 use tokio::sync::watch;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::history::{History, Snapshot};
+use self::requirement::{Found, Requirement, inspect, is_served, route_of};
+use crate::error::RelayError;
 use crate::lane::scan::RescanSignal;
 use crate::metrics::Metrics;
-use crate::relay::settings::Settings;
+use crate::relay::settings::{DEFAULT_RETENTION, Settings};
+use crate::routes::RecordedConsumer;
+use crate::sender::unroutable::RemovedBindings;
 use crate::store::erased::AnyOutbox;
 
 /// Per consumer.
@@ -27,66 +34,88 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// For the check at shutdown.
 const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Limits how often unroutable events cause a query for removed bindings.
+const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(500);
+
 const NOT_CHECKED: &str = "not checked yet";
 
 pub(crate) struct RouteCheck {
     broker: Arc<dyn Broker>,
     routes: Vec<Route>,
     store: Arc<dyn AnyOutbox>,
+    metrics: Metrics,
     signal: Signal,
-    /// The earliest time from which a route may need events again, once it is known for all.
-    needed_since: watch::Sender<Option<OffsetDateTime>>,
+    pruning: Signal,
+    prunable: watch::Sender<Prunable>,
     settings: Arc<Settings>,
+    removed_bindings: Arc<RemovedBindings>,
     rescan: RescanSignal,
     stop: CancellationToken,
 }
 
 struct Route {
     consumer: Subscription,
+    requirement: Requirement,
     /// Why it pauses publishing, if it does.
     reason: Option<String>,
+    /// What is missing, if that does not pause publishing.
+    missing: Option<String>,
+    /// See [`RecordedConsumer::has_lost_source`].
+    has_lost_source: bool,
     history: History,
 }
 
-/// What the broker shows of a route.
-enum Found {
-    Present,
-    Missing(String),
-    Unchecked(String),
+/// The published events that no route can need again.
+#[derive(Clone, Copy)]
+enum Prunable {
+    Nothing,
+    Before(OffsetDateTime),
+    All,
 }
 
 /// Prunes only the events that no required consumer can need again.
 pub(crate) struct PruneLimit {
     store: Arc<dyn AnyOutbox>,
-    needed_since: watch::Receiver<Option<OffsetDateTime>>,
+    prunable: watch::Receiver<Prunable>,
 }
 
 impl PruneLimit {
     pub(crate) async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        let Some(time) = *self.needed_since.borrow() else { return Ok(0) };
-        self.store.prune_before(time, age, limit).await
+        let prunable = *self.prunable.borrow();
+        match prunable {
+            Prunable::Nothing => Ok(0),
+            Prunable::Before(time) => self.store.prune_before(time, age, limit).await,
+            Prunable::All => self.store.prune(age, limit).await,
+        }
     }
 }
 
 impl RouteCheck {
+    #[expect(clippy::too_many_arguments, reason = "each is a part of the relay that it shares")]
     pub(crate) fn new(
         broker: Arc<dyn Broker>,
         consumers: Vec<Subscription>,
         store: Arc<dyn AnyOutbox>,
-        metrics: &Metrics,
+        metrics: Metrics,
         settings: Arc<Settings>,
+        removed_bindings: Arc<RemovedBindings>,
         rescan: RescanSignal,
         stop: CancellationToken,
     ) -> Self {
-        let route = |consumer: Subscription| Route {
-            reason: Some(format!("{}: {NOT_CHECKED}", consumer.consumer)),
-            history: History::new(Arc::clone(&store), consumer.clone(), metrics.clone()),
-            consumer,
-        };
-        let routes = consumers.into_iter().map(route).collect();
-        let signal = Signal::new("routes", NOT_CHECKED);
-        let needed_since = watch::Sender::new(None);
-        Self { broker, routes, store, signal, needed_since, settings, rescan, stop }
+        let route = |consumer| Route::new(consumer, Requirement::Stated, &store, &metrics);
+        Self {
+            routes: consumers.into_iter().map(route).collect(),
+            signal: Signal::new("routes", NOT_CHECKED),
+            pruning: Signal::up("pruning"),
+            prunable: watch::Sender::new(Prunable::Nothing),
+            broker,
+            store,
+            metrics,
+            settings,
+            removed_bindings,
+            rescan,
+            stop,
+        }
     }
 
     /// Down until every route is verified, and while one is missing or has events to republish.
@@ -94,16 +123,23 @@ impl RouteCheck {
         self.signal.clone()
     }
 
+    /// Down while a recorded consumer keeps events from being pruned.
+    pub(crate) fn pruning_signal(&self) -> Signal {
+        self.pruning.clone()
+    }
+
     pub(crate) fn prune_limit(&self) -> PruneLimit {
-        PruneLimit { store: Arc::clone(&self.store), needed_since: self.needed_since.subscribe() }
+        PruneLimit { store: Arc::clone(&self.store), prunable: self.prunable.subscribe() }
     }
 
     /// The first check. It leaves republishing, which may take long, to [`run`](Self::run). Fails if a subscription is invalid.
-    pub(crate) async fn start(&mut self) -> Result<(), BrokerError> {
+    pub(crate) async fn start(&mut self) -> Result<(), RelayError> {
+        self.adopt(&self.read_recorded().await?);
         for index in 0..self.routes.len() {
-            let snapshot = self.load(index).await;
-            let found = match inspect(&*self.broker, &self.routes[index].consumer, CHECK_TIMEOUT).await {
-                Err(error) if !error.is_retryable() => return Err(error),
+            let snapshot = self.routes[index].history.load().await;
+            let Route { consumer, requirement, .. } = &self.routes[index];
+            let found = match inspect(&*self.broker, consumer, *requirement, CHECK_TIMEOUT).await {
+                Err(error) if !error.is_retryable() => return Err(error.into()),
                 found => found.unwrap_or_else(|error| Found::Unchecked(chain(&error))),
             };
             if matches!(found, Found::Present) && self.routes[index].has_gap() {
@@ -112,6 +148,8 @@ impl RouteCheck {
                 self.conclude(index, snapshot, found).await;
             }
         }
+        self.update_signal();
+        self.update_pruning();
         Ok(())
     }
 
@@ -119,20 +157,75 @@ impl RouteCheck {
         if self.routes.iter().any(Route::has_gap) {
             self.check().await;
         }
-        while self.stop.run_until_cancelled(tokio::time::sleep(self.settings.check_every)).await.is_some() {
+        while self.stop.run_until_cancelled(self.wait()).await.is_some() {
             self.check().await;
         }
         self.finish().await;
     }
 
+    /// Waits for the next check. Meanwhile it looks for the removal of a binding whenever an event is unroutable.
+    async fn wait(&self) {
+        let follow_removals = async {
+            loop {
+                self.removed_bindings.unexplained.notified().await;
+                // The next check reports an error.
+                let _ = self.read_recorded().await;
+                sleep(MIN_QUERY_INTERVAL).await;
+            }
+        };
+        let _: Result<(), _> = tokio::time::timeout(self.settings.check_every, follow_removals).await;
+    }
+
+    /// Returns the recorded consumers that this relay serves.
+    async fn read_recorded(&self) -> Result<Vec<RecordedConsumer>, StoreError> {
+        let target = self.settings.target(&*self.broker);
+        let mut consumers = self.store.recorded_consumers().await?;
+        consumers.retain(|consumer| !consumer.broker.differs_from(&target.broker));
+        self.removed_bindings.set(&consumers);
+        consumers.retain(|consumer| is_served(consumer, &target));
+        Ok(consumers)
+    }
+
+    /// Requires these consumers besides the stated ones.
+    fn adopt(&mut self, recorded: &[RecordedConsumer]) {
+        self.routes.retain(|route| {
+            route.requirement == Requirement::Stated || recorded.iter().any(|consumer| route.is_of(consumer))
+        });
+        for consumer in recorded {
+            let requirement = Requirement::of(consumer);
+            let index = self.routes.iter().position(|route| route.is_of(consumer)).unwrap_or_else(|| {
+                self.routes.push(Route::new(route_of(consumer), requirement, &self.store, &self.metrics));
+                self.routes.len() - 1
+            });
+            let route = &mut self.routes[index];
+            if route.requirement != Requirement::Stated {
+                route.consumer = route_of(consumer);
+                route.requirement = requirement;
+                route.has_lost_source = consumer.has_lost_source;
+            }
+        }
+    }
+
     async fn check(&mut self) {
+        match self.read_recorded().await {
+            Ok(recorded) => self.adopt(&recorded),
+            // The lanes report an unavailable database.
+            Err(error) if error.is_retryable() => {}
+            Err(error) => {
+                tracing::warn!(error = %inert(chain(&error)), "failed to read the recorded consumers")
+            }
+        }
         for index in 0..self.routes.len() {
-            let snapshot = self.load(index).await;
-            let inspection = inspect(&*self.broker, &self.routes[index].consumer, CHECK_TIMEOUT);
+            // It precedes the inspection, so that the snapshot's time is no later than what the broker shows.
+            let snapshot = self.routes[index].history.load().await;
+            let Route { consumer, requirement, .. } = &self.routes[index];
+            let inspection = inspect(&*self.broker, consumer, *requirement, CHECK_TIMEOUT);
             let Some(found) = self.stop.run_until_cancelled(inspection).await else { return };
             let found = found.unwrap_or_else(|error| Found::Unchecked(chain(&error)));
             self.conclude(index, snapshot, found).await;
         }
+        self.update_signal();
+        self.update_pruning();
     }
 
     /// Checks once more, because a route that is missing now may be back before any relay checks again.
@@ -141,9 +234,8 @@ impl RouteCheck {
         let timeout = LAST_CHECK_TIMEOUT.min(self.settings.shutdown_timeout / 2);
         let finish = async |route: &mut Route| {
             let history = &mut route.history;
-            if !history.has_gap()
-                && matches!(inspect(broker, &route.consumer, timeout).await, Ok(Found::Missing(_)))
-            {
+            let inspection = inspect(broker, &route.consumer, route.requirement, timeout);
+            if !history.has_gap() && matches!(inspection.await, Ok(Found::Missing(_))) {
                 history.open_gap();
             }
             history.close().await;
@@ -152,26 +244,30 @@ impl RouteCheck {
         join_all(last_checks).await;
     }
 
-    /// Precedes the inspection, so that the snapshot's time is no later than what the broker shows.
-    async fn load(&mut self, index: usize) -> Result<Snapshot, StoreError> {
-        let snapshot = self.routes[index].history.load().await;
+    fn update_pruning(&self) {
         // `None` is less than any time.
-        let times = self.routes.iter().map(|route| route.history.verified_at());
-        self.needed_since.send_replace(times.min().flatten());
-        snapshot
+        let needed_since = self.routes.iter().map(|route| route.history.verified_at()).min();
+        let has_loss = self.routes.iter().any(|route| route.has_lost_source);
+        self.prunable.send_replace(match needed_since {
+            None => Prunable::All,
+            Some(Some(time)) if !has_loss => Prunable::Before(time),
+            Some(_) => Prunable::Nothing,
+        });
+        let missing = Vec::from_iter(self.routes.iter().filter_map(|route| route.missing.as_deref()));
+        if missing.is_empty() {
+            self.pruning.set_up();
+        } else {
+            self.pruning.set_down(format!(
+                "{}; start that consumer, which then gets the events again, or run `aftercommit consumer retire` for it",
+                missing.join("; ")
+            ));
+        }
     }
 
     async fn conclude(&mut self, index: usize, snapshot: Result<Snapshot, StoreError>, found: Found) {
         match found {
             Found::Missing(missing) => {
-                if self.set_reason(index, Some(&missing)) {
-                    let consumer = self.routes[index].consumer.consumer.as_str();
-                    tracing::error!(
-                        consumer,
-                        missing,
-                        "a required consumer cannot be reached; publishing is paused"
-                    );
-                }
+                self.report_missing(index, &missing);
                 let history = &mut self.routes[index].history;
                 history.open_gap();
                 if let Err(error) = history.record_gap().await {
@@ -190,11 +286,30 @@ impl RouteCheck {
         }
     }
 
+    fn report_missing(&mut self, index: usize, missing: &str) {
+        let route = &mut self.routes[index];
+        let consumer = route.consumer.consumer.to_string();
+        let pauses = route.requirement != Requirement::Recorded;
+        let earlier =
+            std::mem::replace(&mut route.missing, (!pauses).then(|| format!("{consumer}: {missing}")));
+        let has_new_reason = self.set_reason(index, pauses.then_some(missing));
+        if pauses && has_new_reason {
+            tracing::error!(consumer, missing, "a required consumer cannot be reached; publishing is paused");
+        } else if !pauses && earlier.is_none() {
+            tracing::warn!(
+                consumer,
+                missing,
+                "a recorded consumer cannot be reached; its events are kept until it can"
+            );
+        }
+    }
+
     async fn verify(
         &mut self,
         index: usize,
         snapshot: Result<Snapshot, StoreError>,
     ) -> Result<(), StoreError> {
+        self.routes[index].missing = None;
         if self.routes[index].has_gap() {
             self.pause_to_republish(index);
         }
@@ -211,12 +326,16 @@ impl RouteCheck {
     /// Publishing continues if it did before, unless another relay has found the route missing.
     fn report_unchecked(&mut self, index: usize, reason: &str) {
         let route = &self.routes[index];
-        tracing::warn!(
-            consumer = route.consumer.consumer.as_str(),
-            reason,
-            "failed to check a required consumer"
-        );
-        if route.reason.is_some() || route.has_gap() {
+        let consumer = route.consumer.consumer.as_str();
+        if route.requirement == Requirement::Stated {
+            tracing::warn!(consumer, reason, "failed to check a required consumer");
+        } else {
+            // The lanes report an unavailable server.
+            tracing::debug!(consumer, reason, "failed to check a recorded consumer");
+        }
+        if route.requirement == Requirement::Recorded {
+            self.set_reason(index, None);
+        } else if route.reason.is_some() || route.has_gap() {
             self.set_reason(index, Some(reason));
         }
     }
@@ -227,38 +346,48 @@ impl RouteCheck {
         let reason = reason.map(|reason| format!("{}: {reason}", route.consumer.consumer));
         let has_changed = route.reason != reason;
         route.reason = reason;
+        self.update_signal();
+        has_changed
+    }
+
+    fn update_signal(&self) {
         let reasons = Vec::from_iter(self.routes.iter().filter_map(|route| route.reason.as_deref()));
         if !reasons.is_empty() {
             self.signal.set_down(reasons.join("; "));
-        } else if has_changed {
+        } else if !self.signal.is_up() {
             // Republished events lie before those that the lanes have scanned.
             self.rescan.raise();
             self.signal.set_up();
         }
-        has_changed
     }
 }
 
 impl Route {
+    fn new(
+        consumer: Subscription,
+        requirement: Requirement,
+        store: &Arc<dyn AnyOutbox>,
+        metrics: &Metrics,
+    ) -> Self {
+        let is_stated = requirement == Requirement::Stated;
+        // A stated route pauses publishing, so its gap never has many events that the other consumers have already handled.
+        let max_age = (!is_stated).then_some(DEFAULT_RETENTION);
+        Self {
+            reason: is_stated.then(|| format!("{}: {NOT_CHECKED}", consumer.consumer)),
+            missing: None,
+            has_lost_source: false,
+            history: History::new(Arc::clone(store), consumer.clone(), metrics.clone(), max_age),
+            consumer,
+            requirement,
+        }
+    }
+
+    fn is_of(&self, recorded: &RecordedConsumer) -> bool {
+        let Subscription { consumer, source, .. } = &recorded.subscription;
+        self.consumer.consumer == *consumer && self.consumer.source == *source
+    }
+
     fn has_gap(&self) -> bool {
         self.history.has_gap()
     }
-}
-
-async fn inspect(
-    broker: &dyn Broker,
-    consumer: &Subscription,
-    timeout: Duration,
-) -> Result<Found, BrokerError> {
-    let Ok(findings) = tokio::time::timeout(timeout, broker.check(consumer)).await else {
-        return Ok(Found::Unchecked(format!("check timed out after {timeout:?}")));
-    };
-    let findings = findings?;
-    let of = |severity| {
-        let found =
-            Vec::from_iter(findings.iter().filter(|it| it.severity == severity).map(ToString::to_string));
-        (!found.is_empty()).then(|| found.join("; "))
-    };
-    let unchecked = || of(Severity::Unseen).map(Found::Unchecked);
-    Ok(of(Severity::Refuse).map(Found::Missing).or_else(unchecked).unwrap_or(Found::Present))
 }

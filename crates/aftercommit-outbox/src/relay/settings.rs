@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use aftercommit_core::ConfigError;
-use aftercommit_core::driver::target::DestinationLimit;
+use aftercommit_core::driver::target::{DestinationLimit, RelayTarget};
+use aftercommit_core::{Broker, ConfigError};
 
 use crate::lane::traffic::IDLE_INTERVAL;
 use crate::order::Orders;
 use crate::sender::unroutable::AllowedUnroutable;
+
+/// For how long published events are kept. A consumer's default retention allows for their republishing during that time.
+pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -45,7 +48,7 @@ impl Default for Settings {
             poll_every: IDLE_INTERVAL,
             follows_traffic: true,
             check_every: Duration::from_secs(15),
-            retention: Some(Duration::from_secs(7 * 24 * 3600)),
+            retention: Some(DEFAULT_RETENTION),
             shutdown_timeout: Duration::from_secs(45),
             orders: Orders::default(),
             allowed_unroutable: AllowedUnroutable::default(),
@@ -59,6 +62,10 @@ impl Default for Settings {
 const RECORDING_MARGIN: Duration = Duration::from_secs(10);
 
 impl Settings {
+    pub(crate) fn target(&self, broker: &dyn Broker) -> RelayTarget {
+        RelayTarget::new(broker.identity(), self.topic_prefix.clone(), self.destinations.clone())
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         for (what, zero) in [
             ("lanes", self.lanes == 0),

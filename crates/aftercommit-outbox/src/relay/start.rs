@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use aftercommit_core::driver::facts::process_name;
-use aftercommit_core::driver::target::RelayTarget;
 use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -22,7 +21,7 @@ use crate::metrics::Metrics;
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
-use crate::relay::other_relays::OtherRelays;
+use crate::relay::other_relays::{self, OtherRelays};
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
 use crate::relay::running::{Running, WakeHandle};
@@ -47,10 +46,9 @@ pub(super) fn spawn(
         store.check().await?;
         let prefix = &settings.topic_prefix;
         let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
-        let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
+        let target = settings.target(&*broker);
         super::handover_check::check(&*store, &target, previous_broker.as_deref()).await?;
-        let mut others = OtherRelays::default();
-        others.compare(&*store, &target).await;
+        other_relays::check(Arc::clone(&store), target.clone()).await?;
         let metrics = Metrics::new(store.product(), broker.product());
         let sender = Sender::new(
             broker.product(),
@@ -72,24 +70,23 @@ pub(super) fn spawn(
         let rescan = RescanSignal::default();
         let refusals = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
-        let mut routes = None;
-        let mut prune_limit = None;
-        if !consumers.is_empty() {
-            let mut route_check = RouteCheck::new(
-                Arc::clone(&broker),
-                consumers,
-                Arc::clone(&store.inner),
-                &store.metrics,
-                Arc::clone(&settings),
-                rescan.clone(),
-                stop.clone(),
-            );
-            route_check.start().await?;
-            routes = Some(route_check.signal());
-            prune_limit = Some(route_check.prune_limit());
-            signals.push(route_check.signal());
-            tasks.spawn(route_check.run());
-        }
+        let mut route_check = RouteCheck::new(
+            Arc::clone(&broker),
+            consumers,
+            Arc::clone(&store.inner),
+            store.metrics.clone(),
+            Arc::clone(&settings),
+            sender.removed_bindings(),
+            rescan.clone(),
+            stop.clone(),
+        );
+        route_check.start().await?;
+        let others = OtherRelays { signal: Signal::up("relays"), rescan: rescan.clone() };
+        let gates = [route_check.signal(), others.signal.clone()];
+        signals.extend(gates.clone());
+        let prune_limit = route_check.prune_limit();
+        let pruning = route_check.pruning_signal();
+        tasks.spawn(route_check.run());
         let fresh_scan = ScanWindow::new(rescan.clone());
         let traffic = Traffic::default();
         let lane = |index: usize, kind: LaneKind| Lane {
@@ -98,7 +95,7 @@ pub(super) fn spawn(
             settings: Arc::clone(&settings),
             // A claim stores it in every row, and a row that outgrows its page needs new index entries.
             name: format!("{:.12}/{index}", relay.to_string()),
-            routes: routes.clone(),
+            gates: gates.clone(),
             claims: 0,
             scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },
             kind,
@@ -139,6 +136,7 @@ pub(super) fn spawn(
             id: format!("{}:{relay}", process_name()),
             target,
             signals: Arc::clone(&reported),
+            pruning,
             stop: stop.clone(),
         };
         tasks.spawn(heartbeats.run(others));

@@ -61,6 +61,11 @@ impl Sender {
         }
     }
 
+    fn needs_no_subscriber(&self, event: &Claimed) -> bool {
+        self.allowed_unroutable.covers(event)
+            || self.removed_bindings.explain(&event.destination.clone().with_topic_prefix(&self.topic_prefix))
+    }
+
     /// Publishes one event once a slot is free. Returns the result, and whether it was slow and `on_slow` was called.
     ///
     /// Skipping an event aborts its run, so that a later lease renewal cannot let the next event overtake it.
@@ -101,7 +106,7 @@ impl Sender {
             result
         };
         let result = match result {
-            Ok(Err(PublishError::Unroutable { .. })) if self.allowed_unroutable.covers(event) => {
+            Ok(Err(PublishError::Unroutable { .. })) if self.needs_no_subscriber(event) => {
                 self.unroutable.increment(1);
                 Ok(())
             }

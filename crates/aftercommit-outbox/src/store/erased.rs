@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
 use crate::relay::running::WakeHandle;
-use crate::routes::RouteRecord;
+use crate::routes::{RecordedConsumer, RouteRecord};
 
 type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -31,6 +31,7 @@ erased_trait! {
         fn record_heartbeat<'a>(self: &'a Self, heartbeat: &'a RelayHeartbeat) -> Call<'a, ()>;
         fn last_relay(self: &Self) -> Call<'_, Option<RelayHeartbeat>>;
         fn running_relays(self: &Self) -> Call<'_, Vec<RelayHeartbeat>>;
+        fn recorded_consumers(self: &Self) -> Call<'_, Vec<RecordedConsumer>>;
         fn now(self: &Self) -> Call<'_, OffsetDateTime>;
         fn route<'a>(self: &'a Self, route: &'a Subscription) -> Call<'a, Option<RouteRecord>>;
         fn record_missing<'a>(self: &'a Self, route: &'a Subscription, since: Option<OffsetDateTime>) -> Call<'a, ()>;

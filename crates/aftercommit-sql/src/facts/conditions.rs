@@ -1,14 +1,27 @@
 //! The stored form of conditions: a JSON object with each kind's `reason`, and `since` in seconds since 1970. A relay
-//! adds the member `target`.
+//! adds the members `number` and `target`, and a consumer's instance adds `wiring`.
 
 use aftercommit_core::BrokerIdentity;
 use aftercommit_core::driver::facts::{Condition, ConditionKind, RelayHeartbeat};
 use aftercommit_core::driver::target::{DestinationLimit, RelayTarget};
+use aftercommit_inbox::driver::control::{Instance, InstanceState};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-pub(crate) fn encode(conditions: &[Condition]) -> String {
-    to_json(conditions).to_string()
+pub(crate) fn encode_instance(instance: &Instance) -> String {
+    let mut all = to_json(&instance.conditions);
+    all["wiring"] = json!(instance.wiring);
+    all.to_string()
+}
+
+/// Completes an instance whose state is known. What an unresponsive one has observed is outdated.
+pub(crate) fn decode_instance(instance: &mut Instance, text: &str) {
+    let mut all: Value = serde_json::from_str(text).unwrap_or_default();
+    if instance.state != InstanceState::Unresponsive {
+        instance.conditions = decode(&all);
+    }
+    let wiring = all.get_mut("wiring").map(Value::take).unwrap_or_default();
+    instance.wiring = serde_json::from_value(wiring).unwrap_or_default();
 }
 
 fn to_json(conditions: &[Condition]) -> Value {
@@ -19,8 +32,7 @@ fn to_json(conditions: &[Condition]) -> Value {
 }
 
 /// Skips the kinds of later releases.
-pub(crate) fn decode(text: &str) -> Vec<Condition> {
-    let all: Value = serde_json::from_str(text).unwrap_or_default();
+fn decode(all: &Value) -> Vec<Condition> {
     let condition = |kind: &ConditionKind| {
         let entry = all.get(kind.as_str())?;
         let since = OffsetDateTime::from_unix_timestamp(entry["since"].as_i64()?).ok()?;
@@ -31,6 +43,7 @@ pub(crate) fn decode(text: &str) -> Vec<Condition> {
 
 pub(super) fn encode_relay(heartbeat: &RelayHeartbeat) -> String {
     let mut all = to_json(&heartbeat.conditions);
+    all["number"] = heartbeat.number.into();
     if let Some(RelayTarget { broker, topic_prefix, destinations, .. }) = &heartbeat.target {
         all["target"] = json!({
             "broker": broker.kind, "broker_names": broker.names, "topic_prefix": topic_prefix,
@@ -44,7 +57,8 @@ pub(super) fn decode_relay(id: String, text: &str) -> RelayHeartbeat {
     let all: Value = serde_json::from_str(text).unwrap_or_default();
     let mut heartbeat = RelayHeartbeat::default();
     heartbeat.id = id;
-    heartbeat.conditions = decode(text);
+    heartbeat.conditions = decode(&all);
+    heartbeat.number = all["number"].as_u64().unwrap_or_default();
     heartbeat.target = decode_target(&all["target"]);
     heartbeat
 }

@@ -4,7 +4,7 @@ use aftercommit_core::StoreError;
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{
-    KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, Scope, Stamp, Trigger, Unfinished,
+    KeyId, LeaseRequest, Leased, MissingRoute, PendingReplay, RouteWait, Scope, Stamp, Trigger, Unfinished,
 };
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
@@ -12,9 +12,8 @@ use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope,
 use super::{blocking_rows, changed_keys, duration, leasing, successors, triggers};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list};
 
-/// The values of the column `awaits`.
+/// The value of the column `awaits` for [`Trigger::Traffic`]. The others are those of [`RouteWait`].
 pub(super) const TRAFFIC: &str = "traffic";
-pub(super) const ROUTE: &str = "route";
 
 /// The columns that [`read_trigger`] reads.
 const TRIGGER: &str = "awaits, event_type, route_version";
@@ -113,6 +112,32 @@ pub(super) async fn replay(
     leasing::lease_rows(db, scope, request, &due).await
 }
 
+pub(super) async fn toggle_set_aside(
+    database: &dyn Database,
+    rows: &[PendingReplay],
+) -> Result<(), StoreError> {
+    const CALL: &str = "moving dead letters that wait for a route";
+    let db = &mut *database.executor().await?;
+    let dialect = db.dialect();
+    let locked = lock_keys(db, &format!("id IN ({})", list(rows.iter().map(|row| row.id)))).await?;
+    let update = |row: &PendingReplay| {
+        let (key, route) = row.toggled()?;
+        Some(format!(
+            "UPDATE {{failures}} {} SET key_id = '{key}', awaits = '{}' WHERE id = {} AND {}",
+            dialect.using("PRIMARY"),
+            route.wait.as_str(),
+            row.id,
+            has_trigger(dialect, row.stamp.trigger.as_ref()?),
+        ))
+    };
+    let mut sql = Vec::from_iter(rows.iter().filter_map(update));
+    if !locked.is_empty() {
+        sql.push(delete_empty_keys(dialect, &locked, "owner IS NULL"));
+    }
+    db.write(CALL, &sql.join("; "), &[]).await?;
+    db.commit(CALL, Durability::Full).await
+}
+
 pub(super) async fn remove_triggers(database: &dyn Database, rows: &[i64]) -> Result<(), StoreError> {
     let sql = keep(database.dialect(), rows, NO_TRIGGER);
     database.change(KEEPING, &sql, Durability::Full).await.map(drop)
@@ -154,7 +179,8 @@ fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
         None => format!("{column} IS NULL"),
     };
     format!(
-        "awaits = '{ROUTE}' AND {} AND {}",
+        "awaits = '{}' AND {} AND {}",
+        route.wait.as_str(),
         equals("event_type", route.event_type.as_deref()),
         equals("route_version", route.version.as_deref())
     )
@@ -163,7 +189,7 @@ fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
 /// The values of the columns `awaits` and `route_version`.
 pub(super) fn trigger_values(trigger: Option<Trigger>) -> [Value; 2] {
     match trigger {
-        Some(Trigger::Route(route)) => [Value::text(ROUTE), Value::Text(route.version)],
+        Some(Trigger::Route(route)) => [Value::text(route.wait.as_str()), Value::Text(route.version)],
         Some(_) => [Value::text(TRAFFIC), Value::Text(None)],
         None => [Value::Text(None), Value::Text(None)],
     }
@@ -173,9 +199,10 @@ fn read_trigger(row: &Row, first_column: usize) -> Option<Trigger> {
     if row.text(first_column)? == TRAFFIC {
         return Some(Trigger::Traffic);
     }
+    let wait = RouteWait::parse(row.text(first_column)?)?;
     let event_type = row.text(first_column + 1).map(str::to_owned);
     let version = row.text(first_column + 2).map(str::to_owned);
-    Some(Trigger::Route(MissingRoute::new(event_type, version)))
+    Some(Trigger::Route(MissingRoute::new(event_type, version, wait)))
 }
 
 /// The columns of the [stamp](PendingReplay::stamp) of row `f`. A message of a dead letter's key is recorded as a successor before it

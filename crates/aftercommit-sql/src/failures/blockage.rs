@@ -2,9 +2,8 @@
 
 use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_inbox::dead_letters::State;
-use aftercommit_inbox::driver::failures::Blockage;
+use aftercommit_inbox::driver::failures::{Blockage, RouteWait};
 
-use super::auto_replays::ROUTE;
 use super::duration;
 use super::keys::{IN_ORDER, first_blocking, first_dead, first_waiting};
 use crate::executor::{Dialect, Row, list};
@@ -71,7 +70,7 @@ pub(crate) fn decode(row: &Row) -> Blockage {
     blocker.error = row.text(8).map(str::to_owned);
     blocker.messages = row.count(6);
     blocker.is_dead = state == State::Dead;
-    blocker.lacks_route = row.text(10) == Some(ROUTE);
+    blocker.lacks_route = row.text(10).and_then(RouteWait::parse).is_some();
     blocker.is_keyless = row.bytes(11).is_some_and(|key| keyless_partition(&key).is_some());
     it
 }

@@ -208,7 +208,8 @@ impl<'a> ChangedKeys<'a> {
     async fn remember(&mut self, rows: Vec<Loaded>) -> Result<(), StoreError> {
         for Derived { id, rule, stored_key, current_key } in derive(self.scope, self.rule, rows).await? {
             self.cache.rules.insert(id, rule);
-            if let Some(key) = current_key.filter(|key| *key != stored_key) {
+            let has_changed = |key: &KeyId| *key != stored_key && key.set_aside() != stored_key;
+            if let Some(key) = current_key.filter(has_changed) {
                 self.cache.current_keys.insert(id, key);
                 self.cache.by_key.insert((key, rule, id));
             }

@@ -10,9 +10,9 @@ pub(crate) fn after(transition: &Transition) -> Option<Trigger> {
     match (transition.trigger.as_ref()?, transition.state()) {
         (Trigger::Traffic, State::Retrying | State::Dead) => Some(Trigger::Traffic),
         (Trigger::Route(route), State::Dead) => {
-            let route =
-                MissingRoute::new(storable(route.event_type.as_ref()), storable(route.version.as_ref()));
-            Some(Trigger::Route(route))
+            let event_type = storable(route.event_type.as_ref());
+            let version = storable(route.version.as_ref());
+            Some(Trigger::Route(MissingRoute::new(event_type, version, route.wait)))
         }
         _ => None,
     }

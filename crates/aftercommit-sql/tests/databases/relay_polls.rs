@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::driver::facts::RelayHeartbeat;
 use aftercommit_core::{Broker as _, Destination, Fault, Message, StoreError, Subscription};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use aftercommit_outbox::driver::routes::RouteRecord;
+use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
 use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
 use aftercommit_outbox::{Cancellation, Event, OutboxStore, Relay, Running};
 use async_trait::async_trait;
@@ -111,6 +111,10 @@ impl OutboxStore for Outbox {
 
     async fn record_heartbeat(&self, _: &RelayHeartbeat) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError> {
+        Ok(Vec::new())
     }
 
     async fn running_relays(&self) -> Result<Vec<RelayHeartbeat>, StoreError> {

@@ -1,12 +1,15 @@
 //! The settings that a service derives from its broker, and the log of what they guarantee.
 
-use aftercommit_core::{Binding, Broker, BrokerError, ConfigError, ConsumerName, Severity, Subscription};
+use aftercommit_core::{Binding, ConfigError, ConsumerName, Subscription};
 use aftercommit_inbox::{Consumer, InboxStore};
 
 use crate::connect::PRODUCTS;
 
 /// Makes a [topic subscription](Subscription::topic) read the topic itself on a broker without bindings.
-pub(super) fn adapt_topic(subscription: &mut Subscription, product: &str) -> Result<(), ConfigError> {
+///
+/// # Errors
+/// [`ConfigError`] if it has other bindings, which such a broker lacks.
+pub fn adapt_topic(subscription: &mut Subscription, product: &str) -> Result<(), ConfigError> {
     let Subscription { consumer, source, bindings, .. } = subscription;
     warn_of_redundant_bindings(consumer, bindings);
     if has_routes(product) != Some(false) {
@@ -51,7 +54,7 @@ pub(super) fn refuse_shared_sources(
 }
 
 /// `None` for a broker that no URL selects.
-fn has_routes(product: &str) -> Option<bool> {
+pub(crate) fn has_routes(product: &str) -> Option<bool> {
     PRODUCTS.iter().find(|known| known.name == product).map(|known| known.routes)
 }
 
@@ -72,21 +75,6 @@ fn warn_of_redundant_bindings(consumer: &ConsumerName, bindings: &[Binding]) {
              event types in the router"
         );
     }
-}
-
-/// Returns the route that a relay can require for this consumer. Requiring one that the broker does not show would pause it for ever.
-pub(super) async fn verifiable_route(
-    broker: &dyn Broker,
-    subscription: &Subscription,
-) -> Result<Option<Subscription>, BrokerError> {
-    if subscription.bindings.is_empty() {
-        return Ok(None);
-    }
-    // Only a setting that loses events should pause the relay.
-    let mut route = subscription.clone();
-    route.requires_order = false;
-    let findings = broker.check(&route).await?;
-    Ok(findings.iter().all(|finding| finding.severity != Severity::Unseen).then_some(route))
 }
 
 pub(super) fn log_guarantees<S: InboxStore>(subscription: &Subscription, consumer: &Consumer<S>) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::Choice;
-use aftercommit_core::{BoxFuture, Broker, Signal, Subscription};
-use aftercommit_inbox::driver::deployment::Queues;
+use aftercommit_core::{BoxFuture, Broker, RouteSummary, Signal, Subscription};
 use aftercommit_inbox::{Consumer, InboxStore, Running};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::Retry;
+use super::start::Started;
 use super::{BrokerSource, Definition, Member, Service, ServiceError, ServiceHandle};
 
 /// A file can mirror many tables, each with a consumer of its own. Each start uses a database connection.
@@ -75,8 +75,6 @@ impl Program {
         parts.retry = self.retry;
         parts.has_probes = self.has_probes;
         parts.concurrent_starts = CONCURRENT_STARTS;
-        // `publish --config` declares the queues too.
-        parts.declared_queues = Queues::MayExist;
         service
     }
 
@@ -103,6 +101,9 @@ pub trait ConsumerFactory<S: InboxStore>: Send + Sync {
         subscriptions: &'a [Subscription],
     ) -> BoxFuture<'a, Result<Consumer<S>, ServiceError>>;
 
+    /// Returns the [routes](aftercommit_inbox::Handler::routes) of its handler.
+    fn routes(&self) -> Vec<RouteSummary>;
+
     /// Whether the service [derives](Service::prune) the consumer's retention, or `None` if that is left to the default.
     fn stated_pruning(&self) -> Option<bool>;
 
@@ -124,5 +125,23 @@ impl<S: InboxStore> Service<S> {
     ) -> Self {
         self.parts.consumers.push(Member { subscriptions, definition: Definition::Factory(factory) });
         self
+    }
+}
+
+impl<S: InboxStore + Clone> Service<S> {
+    /// Runs a startup only until it has recorded and declared the consumers' sources. The database must be migrated.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    ///
+    /// # Cancel safety
+    /// If cancelled, some sources may be missing; another call declares them.
+    #[doc(hidden)]
+    pub async fn declare_sources(mut self) -> Result<(), ServiceError> {
+        self.parts.resolve()?;
+        match self.parts.check_and_declare(&mut Started::default()).await {
+            Ok(_) => Ok(()),
+            Err(halt) => halt.into_result(),
+        }
     }
 }

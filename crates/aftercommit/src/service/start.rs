@@ -3,14 +3,16 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{Broker, ConfigError, ConsumerName, Subscription};
 use aftercommit_inbox::deployment::BrokerMove;
-use aftercommit_inbox::driver::deployment::{Queues, announce, declare};
+use aftercommit_inbox::driver::deployment::{announce, announce_types, declare};
 use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
 use aftercommit_outbox::RelayError;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 
-use super::defaults::{adapt_topic, log_guarantees, refuse_shared_sources, verifiable_route};
+use super::defaults::{adapt_topic, has_routes, log_guarantees, refuse_shared_sources};
+use super::deliverable::{Handler, Wiring};
 use super::handle::{StartedConsumers, StartedRelay};
 use super::retry::Halt;
 use super::{BrokerSource, Brokers, Definition, Member, Parts, ServiceError};
@@ -39,27 +41,31 @@ impl<S: InboxStore + Clone> Parts<S> {
             let reason = "it has nothing to run; add a consumer or the relay".to_owned();
             return Err(ConfigError::Invalid { what: "the service", reason }.into());
         }
-        if let Some(error) = self.invalid_relay_setting.take() {
-            return Err(RelayError::Config(error).into());
+        if let Some(relay) = &self.relay {
+            relay.check_settings().map_err(RelayError::Config)?;
         }
-        let product = match &self.broker {
-            BrokerSource::Url(url) => product_of(url.expose())?.name,
-            BrokerSource::Connected(broker) => broker.product(),
-        };
+        let product = self.broker.product()?;
         if let Some(url) = &self.previous_broker {
             product_of(url.expose()).map_err(ServiceError::ConnectPrevious)?;
         }
         self.apply_failure_storage();
-        for Member { subscriptions, definition } in &mut self.consumers {
-            for subscription in subscriptions {
+        Ok(self.resolve_subscriptions(product)?)
+    }
+
+    /// Completes the subscriptions for this kind of broker. Repeating it changes nothing.
+    pub(crate) fn resolve_subscriptions(&mut self, product: &str) -> Result<(), ConfigError> {
+        for member in &mut self.consumers {
+            let routes = member.routes();
+            for subscription in &mut member.subscriptions {
                 subscription.migrates_broker &= self.migrates;
+                subscription.identify_handler(&routes);
                 *subscription = subscription.clone().with_topic_prefix(&self.topic_prefix);
-                if matches!(definition, Definition::Built(_)) {
+                if matches!(member.definition, Definition::Built(_)) {
                     adapt_topic(subscription, product)?;
                 }
             }
         }
-        Ok(refuse_shared_sources(&self.subscriptions(), product)?)
+        refuse_shared_sources(&self.subscriptions(), product)
     }
 
     /// Applies [`Service::failures_in_database`](super::Service::failures_in_database) to the subscriptions.
@@ -82,10 +88,30 @@ impl<S: InboxStore + Clone> Parts<S> {
         if self.migrates {
             self.retry(|| self.store.apply_migrations().map_err(ServiceError::Migrate)).await?;
         }
+        self.announce_types().await;
         #[cfg(feature = "endpoints")]
         self.monitor_status();
         self.handle.state().is_migrated = true;
         Ok(())
+    }
+
+    /// Precedes the application's server, which can append events of the new types.
+    async fn announce_types(&self) {
+        let Ok(product) = self.broker.product() else { return };
+        let mut routed = Vec::new();
+        for member in &self.consumers {
+            routed.extend(member.subscriptions.iter().map(|subscription| (subscription, member.routes())));
+        }
+        routed.retain(|(_, routes)| !routes.is_empty());
+        if routed.is_empty() {
+            return;
+        }
+        // The server does not wait for the database, and the check of that reports the cause with its fix.
+        if let Some(Err(error)) =
+            self.handle.stop.run_until_cancelled(announce_types(&self.store, product, &routed)).await
+        {
+            tracing::debug!(error = %inert(chain(&error)), "failed to record the new event types");
+        }
     }
 
     #[cfg(feature = "endpoints")]
@@ -98,13 +124,8 @@ impl<S: InboxStore + Clone> Parts<S> {
 
     /// Runs the steps after the migration. The caller shuts down what they leave in `started`.
     pub(super) async fn start(&self, started: &mut Started) -> Result<(), Halt> {
-        let brokers = self.unless_stopped(self.connect()).await?;
-        started.broker = Some(Arc::clone(&brokers.current));
-        // Before any table is used, so that the error names every missing privilege.
-        self.unless_stopped(self.retry(|| self.store.check().map_err(ServiceError::Check))).await?;
-        // Before a declaration, which would already follow the defaults.
-        self.unless_stopped(self.retry(|| self.refuse_unstated_choices(&*brokers.current))).await?;
-        if let Some(change) = self.unless_stopped(self.declare(&brokers)).await? {
+        let (brokers, broker_move) = self.unless_stopped(self.check_and_declare(started)).await?;
+        if let Some(change) = broker_move {
             self.leave_previous_broker(&change, started).await?;
         }
         let consumers = self.unless_stopped(self.prepare(&*brokers.current)).await?;
@@ -114,6 +135,36 @@ impl<S: InboxStore + Clone> Parts<S> {
         self.handle.state().relay = started.relay.as_ref().map(StartedRelay::of);
         self.handle.started.cancel();
         Ok(())
+    }
+
+    /// Returns the brokers, and the move that must precede the consumers' start. Cancel safe.
+    pub(super) async fn check_and_declare(
+        &self,
+        started: &mut Started,
+    ) -> Result<(Brokers, Option<BrokerMove>), Halt> {
+        let brokers = self.connect().await?;
+        started.broker = Some(Arc::clone(&brokers.current));
+        // Before any table is used, so that the error names every missing privilege.
+        self.retry(|| self.store.check().map_err(ServiceError::Check)).await?;
+        // Before a declaration, which would already follow the defaults.
+        self.retry(|| self.refuse_unstated_choices(&*brokers.current)).await?;
+        self.retry(|| self.refuse_undeliverable_routes(brokers.current.product())).await?;
+        // During a move, the relay waits for those on the previous broker.
+        if let Some(relay) = self.relay.as_ref().filter(|_| brokers.previous.is_none()) {
+            self.retry(|| relay.check_other_relays(&*brokers.current, &self.topic_prefix).err_into()).await?;
+        }
+        let broker_move = self.declare(&brokers).await?;
+        Ok((brokers, broker_move))
+    }
+
+    async fn refuse_undeliverable_routes(&self, product: &str) -> Result<(), ServiceError> {
+        let records = self.store.consumer_control().deployments().await;
+        let mut records = records.map_err(|error| ServiceError::Deployment(error.into()))?;
+        records.retain(|record| record.broker == product);
+        let handlers = self.consumers.iter();
+        let handlers =
+            handlers.map(|it| Handler { subscriptions: &it.subscriptions, routes: it.routes() }).collect();
+        Ok(Wiring { handlers, records, product, has_bindings: has_routes(product) }.check()?)
     }
 
     async fn connect(&self) -> Result<Brokers, Halt> {
@@ -134,8 +185,7 @@ impl<S: InboxStore + Clone> Parts<S> {
             || BrokerMove::plan(&self.store, &brokers.current, brokers.previous.clone(), &subscriptions);
         let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
         if !subscriptions.is_empty() {
-            let queues = if self.declares { self.declared_queues } else { Queues::MayExist };
-            let record = || announce(&self.store, broker, &subscriptions, queues);
+            let record = || announce(&self.store, broker, &subscriptions);
             self.retry(|| record().map_err(ServiceError::Deployment)).await?;
         }
         if self.declares {
@@ -274,18 +324,11 @@ impl<S: InboxStore + Clone> Parts<S> {
         &self,
         brokers: &Brokers,
     ) -> Result<Option<aftercommit_outbox::Running>, RelayError> {
-        let Some(start) = &self.relay else { return Ok(None) };
-        let broker = &brokers.current;
-        let mut routes = Vec::new();
-        for subscription in &self.subscriptions() {
-            routes.extend(verifiable_route(&**broker, subscription).await?);
-        }
-        let running = start(brokers, routes.clone(), &self.topic_prefix).await?;
-        let required_queues: Vec<_> = routes.iter().map(|route| &route.source).collect();
+        let Some(relay) = &self.relay else { return Ok(None) };
+        let running = relay.start_on(brokers, &self.topic_prefix).await?;
         tracing::info!(
-            ?required_queues,
             "the relay publishes each event to {} at least once, by default in its aggregate's order",
-            broker.product()
+            brokers.current.product()
         );
         Ok(Some(running))
     }

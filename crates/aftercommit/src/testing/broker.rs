@@ -1,19 +1,26 @@
-//! A broker that accepts the subscriptions of any real one, and confirms events that have no subscriber.
+//! A broker that takes the name of the application's own, and confirms events that have no subscriber.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::binding_key::covers;
+use aftercommit_core::driver::broker::cannot_keep_failures;
 use aftercommit_core::driver::chain;
+use aftercommit_core::history::Log;
 use aftercommit_core::{
-    Binding, Broker, BrokerError, Destination, Finding, History, Message, Outgoing, PublishError, Publisher,
-    Receipt, Source, Subscription,
+    Binding, Broker, BrokerError, ConfigError, Destination, Finding, History, Message, Outgoing,
+    PublishError, Publisher, Receipt, Source, Subscription,
 };
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use async_trait::async_trait;
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct TestBroker(Vec<Arc<Queue>>);
+use crate::connect::PRODUCTS;
+use crate::service::defaults::has_routes;
+
+#[derive(Clone, Debug)]
+pub(super) struct TestBroker {
+    product: &'static str,
+    queues: Vec<Arc<Queue>>,
+}
 
 /// Each subscription has a broker of its own, so that a message can reach it alone and still has its real origin.
 #[derive(Debug)]
@@ -25,13 +32,6 @@ pub(super) struct Queue {
 impl Queue {
     pub(super) fn consumer(&self) -> &str {
         self.subscription.name().as_str()
-    }
-
-    fn receives(&self, Destination { name, routing_key }: &Destination) -> bool {
-        let Subscription { source, bindings, .. } = &self.subscription;
-        name.is_empty() && routing_key == source
-            || bindings.is_empty() && name == source
-            || bindings.iter().any(|it| it.from == *name && covers(&it.key, routing_key))
     }
 
     /// Returns the message's position. The default destination is the subscription's topic.
@@ -57,6 +57,20 @@ impl Queue {
 }
 
 impl TestBroker {
+    /// Without a known kind of broker, it accepts the subscriptions of any.
+    pub(super) fn like(product: Option<&'static str>) -> Self {
+        Self { product: product.unwrap_or("testing"), queues: Vec::new() }
+    }
+
+    /// A test keeps all failures in the database, so its consumers would not notice a broker that cannot keep them.
+    pub(super) fn check_failure_storage(&self, subscription: &Subscription) -> Result<(), ConfigError> {
+        let keeps_none = PRODUCTS.iter().any(|known| known.name == self.product && !known.keeps_failures);
+        if keeps_none && subscription.has_failures_at_broker() {
+            return Err(cannot_keep_failures(subscription, self.product));
+        }
+        Ok(())
+    }
+
     pub(super) fn add(&mut self, subscription: &Subscription) -> Arc<Queue> {
         let broker = MemoryBroker::with_settings(Settings {
             time: Time::Real,
@@ -65,19 +79,19 @@ impl TestBroker {
         });
         broker.make_queue(&subscription.source, None);
         let queue = Arc::new(Queue { subscription: subscription.clone(), broker });
-        self.0.push(Arc::clone(&queue));
+        self.queues.push(Arc::clone(&queue));
         queue
     }
 
     /// Without a destination, returns all queues.
     pub(super) fn subscribers(&self, to: Option<&Destination>) -> Vec<&Arc<Queue>> {
-        self.0.iter().filter(|queue| to.is_none_or(|to| queue.receives(to))).collect()
+        self.queues.iter().filter(|queue| to.is_none_or(|to| queue.subscription.receives(to))).collect()
     }
 
     /// Describes a message that is not acknowledged yet.
     pub(super) fn unsettled(&self) -> Option<String> {
         let (queue, first) =
-            self.0.iter().find_map(|it| Some((it, it.broker.messages().into_iter().next()?.message)))?;
+            self.queues.iter().find_map(|it| Some((it, it.broker.messages().into_iter().next()?.message)))?;
         let id = String::from_utf8_lossy(first.id.as_deref().unwrap_or_default());
         Some(format!(
             "{} to handle {} {id:?}",
@@ -88,7 +102,7 @@ impl TestBroker {
 
     fn of(&self, Subscription { consumer, source, .. }: &Subscription) -> MemoryBroker {
         let queue = self
-            .0
+            .queues
             .iter()
             .find(|it| it.subscription.consumer == *consumer && it.subscription.source == *source);
         queue.map(|it| it.broker.clone()).unwrap_or_default()
@@ -108,7 +122,7 @@ impl Publisher for TestBroker {
 #[async_trait]
 impl Broker for TestBroker {
     fn product(&self) -> &'static str {
-        "testing"
+        self.product
     }
 
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
@@ -141,6 +155,6 @@ impl Broker for TestBroker {
     }
 
     async fn history(&self, _: &Subscription) -> Result<History, BrokerError> {
-        Ok(History::None)
+        Ok(if has_routes(self.product) == Some(true) { History::None } else { History::Log(Log::default()) })
     }
 }

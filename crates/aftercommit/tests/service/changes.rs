@@ -4,18 +4,16 @@
 
 use std::sync::Arc;
 
-use aftercommit::core::driver::chain;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::{
-    Broker as _, Consumer, Destination, EventType, Handled, IdPolicy, Message, Outgoing, Router, Service,
-    Subscription, raw_fn,
+    Broker as _, Consumer, Destination, EventType, IdPolicy, Message, Outgoing, Router, Service, Subscription,
 };
 use test_support::logs;
 
-use crate::fixture::{APPLIED, Fixture, STORED, eventually, handler, orders, while_running};
-
-const NEW_NAME: &str = "set renamed_from to its original name";
+use crate::fixture::{
+    APPLIED, Fixture, STORED, eventually, handler, orders, refusal, start_and_stop, while_running,
+};
 
 async fn fixture() -> Fixture {
     logs::capture();
@@ -24,16 +22,6 @@ async fn fixture() -> Fixture {
 
 fn service(it: &Fixture, subscription: Subscription) -> Service<SqliteInbox> {
     it.service().consumer(subscription, handler()).relay()
-}
-
-async fn start_and_stop(service: Service<SqliteInbox>) {
-    while_running(service, async {}).await;
-}
-
-async fn refusal(service: Service<SqliteInbox>) -> String {
-    let error = service.run().await.unwrap_err();
-    assert!(!error.is_retryable(), "{error:?}");
-    chain(&error)
 }
 
 fn warnings(consumer: &str, text: &str) -> usize {
@@ -51,21 +39,34 @@ async fn until_drained(it: &Fixture, queue: &str) {
 }
 
 #[tokio::test]
-async fn new_name_on_a_used_topic_warns_at_each_start_until_it_is_confirmed() {
+async fn new_name_on_a_used_topic_is_refused_until_it_is_confirmed() {
     let it = fixture().await;
     start_and_stop(service(&it, orders("first"))).await;
-    for expected in [1, 2] {
-        start_and_stop(service(&it, orders("second"))).await;
-        assert_eq!(
-            logs::count(&["WARN", "second is a new", "first has", NEW_NAME, "confirm_new_consumer"]),
-            expected
+    for _ in 0..2 {
+        let error = refusal(service(&it, orders("second"))).await;
+        assert!(
+            error.contains(r#"renamed_from to "first", and otherwise set confirm_new_consumer"#),
+            "{error}"
         );
     }
+    assert!(it.broker.depth("orders.second").is_none());
     start_and_stop(service(&it, orders("second").confirm_new_consumer())).await;
     start_and_stop(service(&it, orders("second"))).await;
     start_and_stop(service(&it, orders("first"))).await;
     start_and_stop(service(&it, Subscription::topic("third", "payments").unwrap())).await;
-    assert_eq!(["first", "second", "third"].map(|name| warnings(&format!("{name} is"), NEW_NAME)), [0, 2, 0]);
+}
+
+#[tokio::test]
+async fn rename_is_refused_although_the_program_still_confirms_its_first_name() {
+    let it = fixture().await;
+    let confirmed = |subscription: Subscription| {
+        it.service().consumer(subscription.confirm_new_consumer(), Router::new().on_type("placed", handler()))
+    };
+    start_and_stop(confirmed(orders("charges"))).await;
+    let error = refusal(confirmed(orders("invoices"))).await;
+    assert!(error.contains(r#"otherwise set distinct_from to "charges""#), "{error}");
+    start_and_stop(service(&it, orders("unlike").confirm_new_consumer())).await;
+    start_and_stop(confirmed(orders("invoices").distinct_from("charges"))).await;
 }
 
 #[tokio::test]
@@ -118,11 +119,15 @@ async fn rename_to_the_name_of_another_consumer_is_refused() {
 async fn rename_that_is_declared_late_repeats_nothing_that_the_new_name_has_handled() {
     let it = fixture().await;
     start_and_stop(service(&it, orders("early"))).await;
-    while_running(service(&it, orders("late")), async {
+    while_running(service(&it, orders("late").confirm_new_consumer()), async {
         it.append("a1").await;
         it.wait_for_rows(APPLIED, &["late a1"]).await;
     })
     .await;
+    // As release 0.4.0 recorded a new name without a confirmation.
+    let unconfirmed = "UPDATE inbox_deployments SET settings = json_set(settings, '$.possible_originals', json_array('early')) \
+        WHERE consumer_name = 'late'";
+    sqlx::query(unconfirmed).execute(it.store.pool()).await.unwrap();
     publish(&it, "b-poison").await;
     // The handler fails for this message, so it is dead-lettered unless it is skipped.
     let handled = "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('late', 'b-poison')";
@@ -145,18 +150,10 @@ async fn rename_that_is_declared_late_repeats_nothing_that_the_new_name_has_hand
 }
 
 #[tokio::test]
-async fn each_change_that_can_lose_double_or_reorder_warns_once() {
-    async fn accept(_: &mut SqliteConnection, _: &Message) -> Result<Handled, aftercommit::Failure> {
-        Ok(Handled::Applied)
-    }
+async fn stated_change_of_the_order_or_the_failure_storage_warns_once() {
     type Deploy = fn(&Fixture, Subscription) -> Service<SqliteInbox>;
-    let routed: Deploy =
-        |it, own| it.service().consumer(own, Router::new().on_type("placed", raw_fn(accept)));
-    let by_field: Deploy = |it, own| {
-        it.service().consumer_with(own, |store| Consumer::new(store, handler()).ids(IdPolicy::json("/id")))
-    };
     let unordered: Deploy = |it, own| service(it, own.unordered());
-    let changes: [(&str, Deploy, Deploy, &str); 4] = [
+    let changes: [(&str, Deploy, Deploy, &str); 2] = [
         ("unordered", service, unordered, "remove `unordered`"),
         (
             "unstored",
@@ -164,8 +161,6 @@ async fn each_change_that_can_lose_double_or_reorder_warns_once() {
             |it, own| service(it, own).failures_in_database(false),
             "--failures database",
         ),
-        ("reidentified", service, by_field, "Consumer::former_ids"),
-        ("unrouted", routed, service, "another service uses the same consumer name"),
     ];
     for (name, before, after, advice) in changes {
         let it = fixture().await;
@@ -177,7 +172,37 @@ async fn each_change_that_can_lose_double_or_reorder_warns_once() {
 }
 
 #[tokio::test]
-async fn renamed_function_is_no_missing_route() {
+async fn changed_id_rule_is_refused_unless_the_earlier_ids_are_looked_up() {
+    let it = fixture().await;
+    let by_key = |former: Option<IdPolicy>| {
+        let build = |store| {
+            let key_of =
+                |message: &Message| Some(String::from_utf8_lossy(message.key.as_ref()?).into_owned());
+            let consumer = Consumer::new(store, handler()).ids(IdPolicy::from_fn(key_of));
+            former.into_iter().fold(consumer, Consumer::former_ids)
+        };
+        it.service().consumer_with(orders("identified"), build).relay()
+    };
+    // Until a message is handled, no id can be missed.
+    start_and_stop(by_key(None)).await;
+    while_running(service(&it, orders("identified")), async {
+        it.append("a1").await;
+        it.wait_for_rows(APPLIED, &["identified a1"]).await;
+    })
+    .await;
+    let error = refusal(by_key(None)).await;
+    assert!(error.contains("by their native ids, and now would by a function"), "{error}");
+    start_and_stop(by_key(Some(IdPolicy::default()))).await;
+    let error = refusal(by_key(None)).await;
+    assert!(error.contains("keep looking that rule up for 168 h more"), "{error}");
+
+    let long_ago = "UPDATE inbox_deployments SET settings = json_set(settings, '$.replaced_ids[1]', 0)";
+    sqlx::query(long_ago).execute(it.store.pool()).await.unwrap();
+    start_and_stop(by_key(None)).await;
+}
+
+#[tokio::test]
+async fn renamed_function_is_no_other_service() {
     #[derive(serde::Deserialize)]
     struct Placed;
 
@@ -199,28 +224,25 @@ async fn renamed_function_is_no_missing_route() {
 }
 
 #[tokio::test]
-async fn second_consumer_of_one_queue_warns_even_if_it_is_confirmed() {
+async fn second_consumer_of_one_queue_is_refused_even_if_it_is_confirmed() {
     let it = fixture().await;
     let on_queue = |consumer, queue| Subscription::new(consumer, queue).unwrap().confirm_new_consumer();
-    for (consumer, queue) in [("owner", "jobs"), ("owner", "jobs"), ("neighbour", "mail"), ("copy", "jobs")] {
+    for (consumer, queue) in [("owner", "jobs"), ("neighbour", "mail")] {
         start_and_stop(service(&it, on_queue(consumer, queue))).await;
     }
-    assert_eq!(warnings("copy", "reads the queue jobs, which owner has also read"), 1);
-    assert_eq!(logs::count(&["WARN", "owner reads"]) + warnings("neighbour", ""), 0);
+    let error = refusal(service(&it, on_queue("copy", "jobs"))).await;
+    assert!(error.contains("copy and owner would read the queue jobs"), "{error}");
+    start_and_stop(service(&it, on_queue("owner", "jobs"))).await;
 }
 
 #[tokio::test]
-async fn another_source_or_database_warns() {
+async fn new_database_needs_no_confirmation_while_no_instance_of_another_runs() {
     let it = fixture().await;
     start_and_stop(service(&it, orders("moved"))).await;
-    start_and_stop(service(&it, orders("moved")).topic_prefix("test.")).await;
-    assert_eq!(warnings("moved", "now reads test.orders.moved on memory, and has read orders.moved"), 1);
-    assert_eq!(warnings("moved", "`Sequenced::per_source` would restart each aggregate"), 1);
-
-    let other = fixture().await;
-    let elsewhere = Service::with_broker(other.store.clone(), Arc::new(it.broker.connect()));
-    start_and_stop(elsewhere.consumer(orders("moved"), handler()).shutdown_on(std::future::pending())).await;
-    assert_eq!(warnings("moved", "this database has no record of that consumer"), 1);
+    publish(&it, "a1").await;
+    let mut other = fixture().await;
+    other.broker = it.broker.clone();
+    while_running(service(&other, orders("moved")), other.wait_for_rows(APPLIED, &["moved a1"])).await;
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use aftercommit::core::driver::chain;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
 use aftercommit::outbox::{Event, OutboxStore as _};
 use aftercommit::sql::SqliteInbox;
@@ -32,6 +33,16 @@ impl Fixture {
     pub(crate) async fn append(&self, id: &'static str) {
         let event =
             Event::new(Destination::new("orders"), Message::new("").with_id(id).with_key(&id[..1])).unwrap();
+        let mut tx = self.store.begin().await.unwrap();
+        self.store.outbox().append(&mut tx, &[event]).await.unwrap();
+        tx.commit().await.unwrap();
+    }
+
+    /// The same for an event of this type, which is also its routing key.
+    pub(crate) async fn append_typed(&self, event_type: &str, id: &'static str) {
+        let mut message = Message::new("null").with_id(id).with_key(&id[..1]);
+        message.event_type = Some(event_type.to_owned());
+        let event = Event::new(Destination::new("orders").with_routing_key(event_type), message).unwrap();
         let mut tx = self.store.begin().await.unwrap();
         self.store.outbox().append(&mut tx, &[event]).await.unwrap();
         tx.commit().await.unwrap();
@@ -71,4 +82,18 @@ pub(crate) async fn while_running(service: Service<SqliteInbox>, test: impl Futu
     test.await;
     handle.shut_down();
     running.await.unwrap().unwrap();
+}
+
+pub(crate) async fn start_and_stop(service: Service<SqliteInbox>) {
+    while_running(service, async {}).await;
+}
+
+/// Returns the error of a start that must be refused.
+pub(crate) async fn refusal(service: Service<SqliteInbox>) -> String {
+    let handle = service.handle();
+    let running = tokio::spawn(service.run());
+    assert!(!handle.started().await, "it has started");
+    let error = running.await.unwrap().unwrap_err();
+    assert!(!error.is_retryable(), "{error:?}");
+    chain(&error)
 }

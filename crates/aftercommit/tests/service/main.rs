@@ -7,5 +7,7 @@ mod defaults;
 mod fixture;
 mod harness;
 mod lifecycle;
+mod other_routes;
 mod recorded;
 mod routing;
+mod wiring;

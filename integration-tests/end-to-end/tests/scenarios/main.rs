@@ -25,3 +25,4 @@ mod soak_services_kafka;
 mod soak_services_rabbitmq;
 mod sources;
 mod traces;
+mod wiring;

@@ -146,6 +146,21 @@ pub(super) async fn replay(
     leasing::lease_rows(&mut session, scope, request, &due).await
 }
 
+pub(super) async fn toggle_set_aside(store: &ModelStore, rows: &[PendingReplay]) -> Result<(), StoreError> {
+    let rows = rows.to_vec();
+    let toggle = move |db: &mut Engine| {
+        let locked = changes::lock_keys(db, &Vec::from_iter(rows.iter().map(|row| row.id)))?;
+        for wanted in &rows {
+            let row = db.failures.lock(&wanted.id)?.filter(|row| row.trigger == wanted.stamp.trigger);
+            if let Some((row, (key_id, route))) = row.zip(wanted.toggled()) {
+                table::put(db, FailureRow { key_id, trigger: Some(Trigger::Route(route)), ..row })?;
+            }
+        }
+        changes::delete_empty_keys(db, &locked)
+    };
+    store.change_durably("moving dead letters that wait for a route", toggle).await
+}
+
 pub(super) async fn remove_triggers(store: &ModelStore, rows: &[i64]) -> Result<(), StoreError> {
     let rows = rows.to_vec();
     let remove = move |db: &mut Engine| {

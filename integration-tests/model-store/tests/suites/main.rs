@@ -19,6 +19,7 @@ macro_rules! trials {
 }
 
 mod consumer;
+mod deployments;
 mod interruptions;
 mod outages;
 mod scheduling;
@@ -63,6 +64,7 @@ fn main() -> ExitCode {
     });
     let groups = [
         ("consumer", consumer::trials()),
+        ("deployments", deployments::trials()),
         ("interruptions", interruptions::trials()),
         ("outages", outages::trials()),
         ("scheduling", scheduling::trials()),

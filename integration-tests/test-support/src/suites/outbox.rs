@@ -95,6 +95,7 @@ erase! {
     async fn republish(published: RangeInclusive<OffsetDateTime>, limit: usize) -> Result<usize>;
     async fn prune_before(time: OffsetDateTime, age: Duration, limit: usize) -> Result<usize>;
     async fn record_heartbeat(heartbeat: &aftercommit_core::driver::facts::RelayHeartbeat) -> Result<()>;
+    async fn recorded_consumers() -> Result<Vec<aftercommit_outbox::driver::routes::RecordedConsumer>>;
     async fn running_relays() -> Result<Vec<aftercommit_core::driver::facts::RelayHeartbeat>>;
     async fn last_relay() -> Result<Option<aftercommit_core::driver::facts::RelayHeartbeat>>;
 }

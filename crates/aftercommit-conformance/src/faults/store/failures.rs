@@ -58,6 +58,7 @@ forward! {
         rows: &[PendingReplay],
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError>;
+    async fn toggle_set_aside(&self, rows: &[PendingReplay]) -> Result<(), StoreError>;
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
     async fn keep_changed_keys(&self, scope: &Scope, rows: &[PendingReplay]) -> Result<Vec<i64>, StoreError>;
 }

@@ -11,7 +11,7 @@ fn source(name: &str, topics: &[&str]) -> Subscription {
 }
 
 fn started(kind: &str, subscription: &Subscription) -> Deployment {
-    let announced = Deployment::announced(subscription, kind);
+    let announced = Deployment::announced(subscription, &BrokerIdentity::new(kind, Vec::new()));
     Deployment { stage: Stage::Started, broker_names: vec!["old".to_owned()], ..announced }
 }
 
@@ -66,8 +66,10 @@ fn new_source_is_refused_only_beside_a_queue_that_nothing_replaces() {
     }
     assert_eq!(pairs(std::slice::from_ref(&orders), &new, Some("old")), "a>orders ");
     // It ran before its consumer had the queue, or has moved while another process still drains the queue.
-    let moved =
-        Deployment { original_source: Some("b".to_owned()), ..Deployment::announced(&new[0], "kafka") };
+    let moved = Deployment {
+        original_source: Some("b".to_owned()),
+        ..Deployment::announced(&new[0], &BrokerIdentity::new("kafka", Vec::new()))
+    };
     for known in [started("kafka", &new[0]), moved] {
         assert_eq!(pairs(&[orders.clone(), known], &new[..1], None), "");
     }

@@ -25,6 +25,7 @@ fn jobs(count: usize, is_live: bool) -> Vec<Job> {
                 id_error: None,
                 key: None,
                 conversion_error: None,
+                left: None,
                 admission: None,
                 is_ignored: false,
                 is_rebuilt: false,

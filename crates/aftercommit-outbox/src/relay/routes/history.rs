@@ -29,6 +29,8 @@ pub(super) struct History {
     metrics: Metrics,
     /// When the last good check began, or else when this relay first checked.
     verified_at: Option<OffsetDateTime>,
+    /// Older events are not republished.
+    max_age: Option<Duration>,
     gap: Gap,
 }
 
@@ -48,8 +50,13 @@ pub(super) struct Snapshot {
 }
 
 impl History {
-    pub(super) const fn new(store: Arc<dyn AnyOutbox>, route: Subscription, metrics: Metrics) -> Self {
-        Self { store, route, metrics, verified_at: None, gap: Gap::None }
+    pub(super) const fn new(
+        store: Arc<dyn AnyOutbox>,
+        route: Subscription,
+        metrics: Metrics,
+        max_age: Option<Duration>,
+    ) -> Self {
+        Self { store, route, metrics, verified_at: None, max_age, gap: Gap::None }
     }
 
     pub(super) const fn verified_at(&self) -> Option<OffsetDateTime> {
@@ -116,7 +123,17 @@ impl History {
         // An event in flight may have been sent before the route was back, and be marked as published at any later time.
         self.store.revoke_claims(GRACE).await?;
         let until = self.store.now().await?;
-        let since = self.verified_at.unwrap_or(until);
+        let mut since = self.verified_at.unwrap_or(until);
+        if let Some(oldest) = self.max_age.map(|age| until - age).filter(|oldest| since < *oldest) {
+            tracing::error!(
+                consumer = self.route.consumer.as_str(),
+                %since,
+                until = %oldest,
+                "a consumer may have missed events that are too old to be republished, because other consumers may have pruned their \
+                 inbox records; the outbox keeps them until that consumer's loss is acknowledged"
+            );
+            since = oldest;
+        }
         let mut events = 0;
         while !stop.is_cancelled() {
             let found = self.store.republish(since..=until, BATCH).await?;

@@ -1,5 +1,5 @@
 -- `gap_sequence` is an early event's number, and `gap_last_applied` its aggregate's last applied number when it was stored.
--- `awaits` is 'traffic' or 'route' while the row can run again by itself, and `route_version` is the version of that route.
+-- `awaits` is set while the row can run again by itself, after traffic or with a route. `route_version` is that route's version.
 -- A dead letter with `blocks_key` blocks its key wherever a retry does.
 --
 -- The new names also stop a consumer of schema 3 that has no heartbeat: its statements fail before it can pass a blocked key.

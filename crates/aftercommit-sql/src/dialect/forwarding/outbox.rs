@@ -13,9 +13,9 @@ macro_rules! impl_outbox_store {
             use aftercommit_core::driver::facts::RelayHeartbeat;
             use aftercommit_core::handling::is_rebuilding;
             use aftercommit_outbox::driver::Backlog;
-            use aftercommit_outbox::driver::routes::RouteRecord;
+            use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
             use aftercommit_outbox::{Cancellation, Event};
-            use $crate::{facts, outbox_backlog, outbox_routes, repeated, scheduler};
+            use $crate::{facts, outbox_backlog, outbox_routes, recorded_consumers, repeated, scheduler};
 
             #[async_trait]
             impl OutboxStore for $outbox {
@@ -81,6 +81,10 @@ macro_rules! impl_outbox_store {
 
                 async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
                     facts::record_relay(&self.inbox, heartbeat).await
+                }
+
+                async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError> {
+                    recorded_consumers::read(&self.inbox).await
                 }
 
                 async fn now(&self) -> Result<OffsetDateTime, StoreError> {
