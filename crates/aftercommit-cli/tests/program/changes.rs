@@ -64,20 +64,17 @@ fn commands_read_a_renamed_consumer_from_the_record() {
 }
 
 #[test]
-fn status_does_not_advise_forgetting_a_consumer_that_may_have_been_renamed() {
+fn status_does_not_advise_retiring_a_consumer_that_may_have_been_renamed() {
     let job = Job::new(None, SCHEMA, &format!("id = '/id'\n{STATEMENTS}"));
     let consumer = job.start(&[]);
     publish(&job, &["a"], &[]);
     job.until_rows("inbox_activity", 1);
     consumer.stop();
-    let config = job.home.read("c.toml");
-    job.home.write("c.toml", config.replace("consumer = 'c'", "consumer = 'sums'"));
-    let consumer = job.start(&[]);
-    assert!(consumer.log().contains("sums is a new consumer of messages that c has"), "{}", consumer.log());
+    // Such a start is refused now, but an earlier release has allowed and recorded it.
+    job.rows(r#"INSERT INTO inbox_deployments VALUES ('sums', 'sqlqueue', 's', '{"stage":"started","possible_originals":["c"]}')"#);
     let status = job.home.run(&["status", "--database", &job.database]).expect(1);
     status.assert_prints(&["c has no running instance", "set renamed_from"]);
     assert!(!status.all().contains("consumer retire"), "{}", status.all());
-    consumer.stop();
 }
 
 #[test]
