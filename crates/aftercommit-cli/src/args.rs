@@ -11,6 +11,7 @@ mod duration;
 pub(crate) mod inbox;
 mod init;
 mod lab;
+mod migrate;
 pub(crate) mod mirror;
 pub(crate) mod outbox;
 mod publish;
@@ -35,6 +36,7 @@ pub(crate) use duration::{format_age, format_duration, parse_duration};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use init::InitArgs;
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
+pub(crate) use migrate::MigrateArgs;
 use outbox::OutboxArgs;
 pub(crate) use publish::PublishArgs;
 pub(crate) use relay::{RelayArgs, RelaySettings};
@@ -143,7 +145,7 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.notes(),
             Self::Lab(args) => args.run.notes(),
-            Self::Migrate(args) if args.print.is_none() => args.connection.notes(),
+            Self::Migrate(args) if args.print.is_none() => args.connection().notes(),
             Self::Init(args) => args.connection.notes(),
             Self::Relay(args) => args.notes(),
             Self::Dlq(args) => args.command.notes(),
@@ -157,31 +159,6 @@ impl Command {
             _ => Vec::new(),
         }
     }
-}
-
-const MIGRATE_EXAMPLES: &str = "\
-Examples:
-  aftercommit migrate --database postgres://app@localhost/shop --schema inventory
-  aftercommit migrate --database mysql://app@localhost/shop
-  aftercommit migrate --database sqlite:inventory.db
-  aftercommit migrate --config stock.toml
-  aftercommit migrate --broker postgres://app@localhost/shop
-  aftercommit migrate --print postgres > migrations/0002_aftercommit.sql";
-
-#[derive(Debug, clap::Args)]
-#[command(after_help = MIGRATE_EXAMPLES)]
-pub(crate) struct MigrateArgs {
-    #[command(flatten)]
-    pub(crate) connection: ConnectionArgs,
-    /// URL of a broker in PostgreSQL, whose tables to create too (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
-    #[arg(long, value_name = "URL")]
-    pub(crate) broker: Option<url::SecretUrl>,
-    /// Print this kind of database's SQL for `sqlx migrate` or Flyway, without connecting. `mysql` is also for MariaDB, and `pgqueue`
-    /// is the broker in PostgreSQL
-    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite", "pgqueue"], conflicts_with_all = ["broker", "database", "config"])]
-    pub(crate) print: Option<String>,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
 }
 
 #[cfg(test)]

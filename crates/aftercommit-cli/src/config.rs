@@ -1,6 +1,8 @@
 //! The config file of `consume`, from which the other commands take their URLs and schema.
 
 mod environment;
+#[cfg(feature = "config")]
+mod handler_id;
 #[cfg(test)]
 #[cfg(feature = "config")]
 mod mapping_tests;
@@ -27,6 +29,7 @@ mod table;
 #[cfg(test)]
 #[cfg(feature = "config")]
 mod tests;
+mod topics;
 #[cfg(feature = "config")]
 mod values;
 
@@ -37,13 +40,14 @@ use std::time::Duration;
 use aftercommit::Subscription;
 use aftercommit::core::driver::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
-use aftercommit::driver::PRODUCTS;
+use aftercommit::driver::{PRODUCTS, Product};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use aftercommit_mirror::Mirror;
 use aftercommit_statements::{Location, Mapping};
 
 pub(crate) use self::posting::Posting;
+use self::topics::Topic;
 use crate::args::RelaySettings;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 
@@ -60,8 +64,13 @@ pub(crate) struct Config {
     database: Option<(SecretUrl, Location)>,
     pub(crate) schema: Option<Schema>,
     schema_registry: Option<(SecretUrl, Location)>,
-    /// At least one. They share their consumer, retry delays and failure storage.
+    /// At least one. They share their consumer, retry delays and failure storage. Their sources [may be
+    /// unknown](Self::knows_sources) to a command that has no broker URL.
     pub(crate) subscriptions: Vec<Subscription>,
+    /// Those of the first subscriptions. The others are from the key `source`.
+    pub(crate) topics: Vec<Topic>,
+    /// Whether the topics have their sources on a kind of broker.
+    is_resolved: bool,
     /// Where the file sets `failures`, if it does.
     failures_at: Option<Location>,
     /// By source. The other sources use the mapping's routes.
@@ -103,20 +112,36 @@ struct RelayTable {
 }
 
 impl Config {
-    /// `database` is the option that overrides the file's URL, which decides how the statements are split.
-    pub(crate) fn load(path: &Path, database: Option<&str>) -> Result<Self, CommandError> {
+    /// The URLs are the options that override the file's. The broker decides the topics' sources, and the database how the
+    /// statements are split.
+    pub(crate) fn load(
+        path: &Path,
+        broker: Option<&str>,
+        database: Option<&str>,
+    ) -> Result<Self, CommandError> {
         let file = path.display().to_string();
         let bytes = std::fs::read(path);
         let bytes = bytes.map_err(|error| {
             CommandError::Usage(format!("failed to read the config file {file}: {error}"))
         })?;
-        let config = Self::parse(&file, &bytes, database)?;
-        // Only a command that needs the URL reports what is wrong with it.
-        let template = config.broker.as_ref().map(|(template, _)| template.to_string());
-        if let Some(url) = broker_url(None, Some(&config)).ok().flatten().or(template) {
-            config.check_failure_storage(&url)?;
+        let mut config = Self::parse(&file, &bytes, database)?;
+        if let Some(broker) = config.kind_of_broker(broker) {
+            config.check_failure_storage(broker)?;
+            config.resolve(broker)?;
         }
         Ok(config)
+    }
+
+    /// The scheme is enough, because only a command that needs the URL reports what is wrong with it.
+    fn kind_of_broker(&self, option: Option<&str>) -> Option<&'static Product> {
+        let url = match (option, &self.broker) {
+            (None, Some((template, _))) => {
+                environment::expand_url(template).unwrap_or_else(|_| template.to_string())
+            }
+            _ => url::BROKER.given(option).ok()??.url,
+        };
+        let (scheme, _) = url.split_once(':')?;
+        PRODUCTS.iter().find(|product| product.schemes.contains(&scheme))
     }
 
     /// Whether the file's `broker` begins like a PostgreSQL URL, although its variables may be missing.
@@ -125,11 +150,9 @@ impl Config {
     }
 
     /// Refuses failures at a broker that cannot keep them.
-    pub(crate) fn check_failure_storage(&self, url: &str) -> Result<(), CommandError> {
-        let scheme = url.split(':').next().unwrap_or_default();
-        let needs_database = PRODUCTS.iter().any(|it| it.schemes.contains(&scheme) && !it.keeps_failures);
+    fn check_failure_storage(&self, broker: &Product) -> Result<(), CommandError> {
         match &self.failures_at {
-            Some(at) if needs_database && self.first().has_failures_at_broker() => {
+            Some(at) if !broker.keeps_failures && self.first().has_failures_at_broker() => {
                 Err(at.error("this broker keeps no retries or dead letters; remove it"))
             }
             _ => Ok(()),
@@ -181,9 +204,9 @@ impl Config {
         if self.retention.is_some() { Some(false) } else { self.prune }
     }
 
-    /// The source, unless there are several.
+    /// The source, unless there are several or it is unknown.
     pub(crate) fn only_source(&self) -> Option<&str> {
-        (self.subscriptions.len() == 1).then(|| self.first().source.as_str())
+        (self.subscriptions.len() == 1 && self.knows_sources()).then(|| self.first().source.as_str())
     }
 
     /// The lanes of all sources that hold a connection at once. One that posts needs it only briefly.

@@ -24,7 +24,7 @@ use crate::{exit, output};
 const DEFAULT_PORT: u16 = 8740;
 
 pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
-    let (url, config) = args.connection.resolve()?;
+    let (url, mut config) = args.connection.resolve()?;
     let store = args.store.with_config(config.as_ref());
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =
@@ -37,6 +37,11 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CommandError> {
             database::Access { url: &url, store: &store, label: DatabaseLabel::ONLY, role, failed: refused };
         let (database, admin) = access.open(Purpose::Operator, stop).await?;
         let admin = retention.into_iter().fold(admin, Admin::retention);
+        let resolved = match &mut config {
+            Some(config) => config.resolve_by_record(&url, &store).await,
+            None => Ok(()),
+        };
+        let (database, ()) = database.close_on_error(resolved).await?;
         let (name, subject) =
             (database.name(), Arc::new(Subject::of_console(url, config, retention, &store)));
         let configure = |console: Console| {

@@ -1,6 +1,7 @@
 //! The `consume` command.
 
 mod consumers;
+mod declare;
 mod dry_run;
 mod file;
 mod order;
@@ -18,9 +19,10 @@ use aftercommit::driver::Program;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit_diagnostics::command::CommandError;
 
+pub(crate) use self::declare::declare_sources;
 use self::file::ConsumerFile;
 pub(crate) use self::file::check;
-use self::serve::BrokerUrls;
+pub(crate) use self::serve::BrokerUrls;
 use crate::args::{ConsumeArgs, StoreArgs};
 use crate::config::process::{check_compatible, shared};
 use crate::config::{Config, broker_url, database_url, missing_url, previous_broker_url};

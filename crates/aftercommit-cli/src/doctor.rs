@@ -26,8 +26,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_RETENTION: Duration = Duration::from_hours(1);
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
-    let config =
-        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
+    let load = |path| Config::load(path, args.broker.as_deref(), args.database.as_deref());
+    let mut config = args.config.as_deref().map(load).transpose()?;
     let broker = broker_url(args.broker.as_deref(), config.as_ref())?;
     let database = database_url(args.database.as_deref(), config.as_ref())?;
     if broker.is_none() && database.is_none() {
@@ -37,6 +37,10 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
     }
     // Safe to abort at any point, because it only reads.
     stoppable("stopping", async |stop| {
+        let store = args.store.with_config(config.as_ref());
+        if let (Some(config), Some(url)) = (&mut config, &database) {
+            unless_stopped(stop, "the database", config.resolve_by_record(url, &store)).await?;
+        }
         let recorded = match (&config, &database) {
             (None, Some(url)) => {
                 unless_stopped(stop, "the database", recorded(args, url, broker.as_deref())).await?
@@ -47,7 +51,6 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CommandError> {
             Some(config) => (config.subscriptions.clone(), config.retention),
             None => (args.subscriptions(&recorded)?, args.retention),
         };
-        let store = args.store.with_config(config.as_ref());
         let subject = Subject {
             is_named: config.is_some() || args.consumer.is_some(),
             broker,

@@ -89,7 +89,7 @@ async fn run(command: Command) -> ExitCode {
         Command::Migrate(args) => migrate::run(&args).await,
         #[cfg(not(feature = "_database"))]
         Command::Migrate(args) => {
-            args.connection.resolve().and(Err(CommandError::NotCompiled(database::FEATURES.into())))
+            args.connection().resolve().and(Err(CommandError::NotCompiled(database::FEATURES.into())))
         }
         #[cfg(feature = "_database")]
         Command::Consume(args) => consume::run(&args).await,

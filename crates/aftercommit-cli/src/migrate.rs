@@ -1,9 +1,11 @@
 //! The `migrate` command.
 
 mod broker;
+mod sources;
 mod wait;
 
 use std::error::Error;
+use std::path::PathBuf;
 
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::inbox::InboxStore as _;
@@ -13,7 +15,8 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{DatabaseKind, describe};
 
 use crate::args::{MigrateArgs, StoreArgs};
-use crate::config::{database_url, missing_url};
+use crate::config::process::{check_distinct, shared};
+use crate::config::{Config, database_url, missing_url};
 use crate::database::{Database, Purpose, with_store};
 use crate::{exit, output};
 
@@ -30,19 +33,41 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CommandError> {
         output::raw(script(kind, &args.store)?.as_bytes());
         return Ok(exit::OK);
     }
-    let config = args.connection.load()?;
-    let database = database_url(args.connection.database.as_deref(), config.as_ref())?;
-    let has_broker_tables = broker::migrate(args.broker.as_deref(), config.as_ref()).await?;
+    let load = |path: &PathBuf| Config::load(path, args.broker.as_deref(), args.database.as_deref());
+    let configs = args.config.iter().map(load).collect::<Result<Vec<_>, _>>()?;
+    let all: Vec<_> = configs.iter().collect();
+    check_distinct(&all)?;
+    let database = common(&all, "database", |config| database_url(args.database.as_deref(), config))?;
+    let mut store = args.store.clone();
+    store.schema = common(&all, "schema", |config| Ok(args.store.with_config(config).schema))?;
+    let brokers = sources::brokers(args.broker.as_deref(), &all)?;
+    let has_broker_tables = broker::migrate(args, brokers.current()).await?;
     let Some(url) = database else {
-        return if has_broker_tables { Ok(exit::OK) } else { Err(missing_url("database")) };
+        if !has_broker_tables {
+            return Err(missing_url("database"));
+        }
+        sources::skip(&configs, "no database URL is given");
+        return Ok(exit::OK);
     };
     let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
-    let store = args.store.with_config(config.as_ref());
     let opened = Database::connect(Purpose::Migrate, &url, &store).await?;
     let database = opened.map_err(|error| failed(error, "the database", advice))?;
-    let done = migrate(&database, args.store.table_prefix.as_deref().unwrap_or_default(), advice).await;
+    let done = async {
+        migrate(&database, args.store.table_prefix.as_deref().unwrap_or_default(), advice).await?;
+        sources::declare(&database, brokers, configs).await
+    }
+    .await;
     database.close().await;
-    done.map(|()| exit::OK)
+    done
+}
+
+/// Returns a setting on which the files must agree. Without a file, the options and the environment give it.
+fn common<T: PartialEq>(
+    configs: &[&Config],
+    key: &str,
+    value: impl Fn(Option<&Config>) -> Result<Option<T>, CommandError>,
+) -> Result<Option<T>, CommandError> {
+    if configs.is_empty() { value(None) } else { shared(configs, key, |config| value(Some(config))) }
 }
 
 fn script(kind: &str, store: &StoreArgs) -> Result<String, CommandError> {

@@ -25,8 +25,11 @@ const ORIGINAL_LABEL: DatabaseLabel =
 
 pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
     let args = command.tables();
-    let config = Config::load(&args.config, args.database.as_deref())?;
-    let mirrors = selected(&config, args)?;
+    let mut config = Config::load(&args.config, None, args.database.as_deref())?;
+    if config.knows_sources() {
+        // A usage error precedes those of the servers.
+        selected(&config, args)?;
+    }
     let copy_url = required_database_url(args.database.as_deref(), Some(&config))?;
     let store = args.store.with_config(Some(&config));
     let original_url = ORIGINAL.required(args.original.as_deref(), check_database_url)?;
@@ -37,6 +40,8 @@ pub(crate) async fn run(command: &MirrorCommand) -> Result<u8, CommandError> {
     }
     // Safe to abort at any point: it only reads, apart from atomic changes of the status.
     stoppable("stopping", async |stop| {
+        unless_stopped(stop, "the database", config.resolve_by_record(&copy_url, &store)).await?;
+        let mirrors = selected(&config, args)?;
         let open = async {
             let original = Database::open(&original_url, &StoreArgs::default(), ORIGINAL_LABEL).await?;
             Ok((original, Database::open(&copy_url, &store, DatabaseLabel::ONLY).await?))
@@ -84,13 +89,22 @@ fn selected<'a>(
     config: &'a Config,
     args: &TablesArgs,
 ) -> Result<Vec<(&'a Subscription, &'a Mirror)>, CommandError> {
-    let subscriptions =
-        config.subscriptions.iter().filter(|it| args.source.as_ref().is_none_or(|name| *name == it.source));
-    let mirrors = Vec::from_iter(subscriptions.filter_map(|it| Some((it, config.mirrors.get(&it.source)?))));
     let file = args.config.display();
+    if !config.knows_sources() {
+        return Err(CommandError::Usage(format!(
+            "the consumer of {file} has run on several brokers, which name its sources differently; set `broker` in the \
+             file, or set AFTERCOMMIT_BROKER_URL"
+        )));
+    }
+    let subscriptions = match &args.source {
+        Some(name) => Vec::from_iter(config.select_source(name)),
+        None => Vec::from_iter(&config.subscriptions),
+    };
+    let with_mirror = |it: &'a Subscription| Some((it, config.mirrors.get(&it.source)?));
+    let mirrors: Vec<_> = subscriptions.into_iter().filter_map(with_mirror).collect();
     Err(CommandError::Usage(match (mirrors.len(), &args.source) {
         (0, Some(source)) => format!("{file} has no mirror of {source}; correct --source"),
-        (0, None) => format!("{file} has no mirror; add `mirror = \"TABLE\"` to a source"),
+        (0, None) => format!("{file} has no mirror; add `mirror = \"TABLE\"` to a topic"),
         (2.., _) if args.table.is_some() => format!("{file} has several mirrors; pass --source with --table"),
         _ => return Ok(mirrors),
     }))

@@ -3,6 +3,7 @@
 mod changes;
 mod largest;
 mod lines;
+mod target;
 mod template;
 
 use std::path::Path;
@@ -10,8 +11,7 @@ use std::sync::Arc;
 
 use aftercommit::core::PublishError;
 use aftercommit::core::driver::inert;
-use aftercommit::driver::product_of;
-use aftercommit::{Destination, Message, Outgoing, Publisher};
+use aftercommit::{Message, Outgoing, Publisher};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::describe;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::largest::Largest;
 use self::lines::Input;
+use self::target::Target;
 use self::template::Template;
 use crate::args::PublishArgs;
 use crate::config::{Config, broker_url, missing_url};
@@ -36,9 +37,10 @@ const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 type Item = Result<(u64, Message), CommandError>;
 
 pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CommandError> {
-    let config = args.config.as_deref().map(|path| Config::load(path, None)).transpose()?;
+    let config =
+        args.config.as_deref().map(|path| Config::load(path, args.broker.as_deref(), None)).transpose()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
-    let to = destination(args, config.as_ref(), &url)?;
+    let to = Target::of(args, config.as_ref(), &url)?;
     let template = Arc::new(Template::new(args, config.as_ref(), &to)?);
     let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
     // Safe to abort at any point: it only leaves open whether the messages in flight were stored.
@@ -51,7 +53,7 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CommandError> {
         let items = read(file, &template)?;
         let publisher = unless_stopped(stop, "the broker", connect(&url, config.as_ref())).await?;
         if let Some((path, largest)) = checked {
-            let check = unless_stopped(stop, "the broker", largest.check(path, &*publisher, &to));
+            let check = unless_stopped(stop, "the broker", largest.check(path, &*publisher, &to.destination));
             check.await.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
         }
         let (published, ended) = send(items, &*publisher, &to, stop).await;
@@ -64,22 +66,6 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CommandError> {
         ended.map(|()| exit::OK)
     })
     .await
-}
-
-fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result<Destination, CommandError> {
-    let name = args.to.as_deref().or_else(|| config?.only_source());
-    let name = name.ok_or_else(|| {
-        CommandError::Usage("the config file has several sources; choose one with --to".to_owned())
-    })?;
-    let broker = product_of(url).map_err(|error| CommandError::new(error, None))?;
-    match (&args.exchange, broker.routes) {
-        // The default exchange routes by queue name.
-        (exchange, true) => Ok(Destination::new(exchange.clone().unwrap_or_default()).with_routing_key(name)),
-        (None, false) => Ok(Destination::new(name)),
-        (Some(_), false) => {
-            Err(CommandError::Usage(format!("{} has no exchanges; omit --exchange", broker.name)))
-        }
-    }
 }
 
 async fn connect(url: &str, config: Option<&Config>) -> Result<Box<dyn Publisher>, CommandError> {
@@ -128,7 +114,7 @@ async fn validate(
 async fn send(
     mut items: mpsc::Receiver<Item>,
     publisher: &dyn Publisher,
-    to: &Destination,
+    to: &Target,
     stop: &CancellationToken,
 ) -> (u64, Result<(), CommandError>) {
     let (mut in_flight, mut bytes) = (FuturesOrdered::new(), 0);
@@ -143,7 +129,8 @@ async fn send(
                 Some(Some(Ok((number, message)))) => {
                     let size = message.size();
                     bytes += size;
-                    in_flight.push_back(async move { (number, size, publisher.publish(Outgoing::new(to.clone(), message)).await) });
+                    let outgoing = Outgoing::new(to.destination_of(&message), message);
+                    in_flight.push_back(async move { (number, size, publisher.publish(outgoing).await) });
                 }
                 Some(Some(Err(error))) => input_ended = Some(Err(error)),
                 Some(None) => input_ended = Some(Ok(())),

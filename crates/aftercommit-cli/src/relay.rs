@@ -27,7 +27,7 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
-    let config = args.connection.load()?;
+    let config = args.connection.load_for(args.broker.as_deref())?;
     let config = config.as_ref();
     let broker_url = broker_url(args.broker.as_deref(), config)?.ok_or_else(|| missing_url("broker"))?;
     let database_url = required_database_url(args.connection.database.as_deref(), config)?;
@@ -79,8 +79,8 @@ impl Job<'_> {
         store: &S,
     ) -> Result<(), CommandError> {
         let mut relay = report_failures(Relay::new(store.outbox()), self.store_args);
-        for settings in self.settings {
-            relay = settings.apply(relay)?;
+        for (index, settings) in self.settings.iter().enumerate() {
+            relay = settings.apply(relay, &self.settings[index + 1..])?;
         }
         if let Some(broker) = self.previous_broker {
             relay = relay.previous_broker(broker);

@@ -25,12 +25,20 @@ pub(crate) async fn begin(
     stop: &CancellationToken,
 ) -> Result<Program, CommandError> {
     let default_wait = if waits_by_default { Duration::MAX } else { Duration::ZERO };
-    let explain = |error| to_service_error(failed(error));
     let program = Program::new(stop, args.wait.unwrap_or(default_wait), explain, args.listen.is_some());
     if let Some(address) = &args.listen {
         listen(address, &program).await?;
     }
     Ok(program)
+}
+
+/// For a command that runs some steps of a startup, and fails if a server is unavailable.
+pub(crate) fn without_waiting(stop: &CancellationToken) -> Program {
+    Program::new(stop, Duration::ZERO, explain, false)
+}
+
+fn explain(error: ServiceError) -> ServiceError {
+    to_service_error(failed(error))
 }
 
 /// Repeats `step` while a server is unavailable, for as long as `--wait` allows. Returns `None` after a

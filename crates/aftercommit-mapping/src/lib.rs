@@ -18,10 +18,10 @@ mod versions;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use aftercommit::core::MessageId;
-use aftercommit::core::driver::cloud_events::Attributes;
+use aftercommit::core::driver::cloud_events::{Attributes, is_declared_structured};
 use aftercommit::core::driver::dead_letter::readable;
 use aftercommit::core::driver::identity::{Field, Resolved};
+use aftercommit::core::{MessageId, RouteSummary};
 use aftercommit::{IdPolicy, IdSource, Message};
 
 pub use self::decoder::{Decoder, advice};
@@ -42,6 +42,8 @@ pub const ANY_TYPE: &str = "*";
 pub struct Mapping<S> {
     /// Where the id is.
     pub id: Id,
+    /// Where an earlier deployment read the id.
+    pub former_id: Option<Id>,
     /// `None` for the message's own.
     pub event_type: Option<Source>,
     /// The event type of a message without a body.
@@ -95,6 +97,19 @@ pub enum Id {
     Library(IdSource),
     /// These values together.
     Parts(Vec<Source>),
+}
+
+impl Id {
+    /// Says what it reads, unless the library does. Databases store the text, so it must not change.
+    #[must_use]
+    pub fn describe(&self) -> Option<String> {
+        let Self::Parts(parts) = self else { return None };
+        Some(Vec::from_iter(parts.iter().map(ToString::to_string)).join(" and "))
+    }
+
+    fn parts(&self) -> &[Source] {
+        if let Self::Parts(parts) = self { parts } else { &[] }
+    }
 }
 
 /// What a message amounts to. Each error is a dead letter's reason.
@@ -153,10 +168,16 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         }
     }
 
-    /// Describes each route as the config file names it.
-    pub fn describe_routes(&self) -> Vec<String> {
-        let event_types = self.routes.iter().flat_map(|route| &route.event_types);
-        event_types.map(|event_type| format!("[on.{event_type:?}]")).collect()
+    /// Describes the route of each event type.
+    pub fn describe_routes(&self) -> Vec<RouteSummary> {
+        let mut summaries = Vec::new();
+        for route in &self.routes {
+            for event_type in &route.event_types {
+                let name = (event_type != ANY_TYPE).then_some(event_type.as_str());
+                summaries.push(RouteSummary::new(name, route.is_skipped()));
+            }
+        }
+        summaries
     }
 
     /// Whether a table names this event type.
@@ -165,11 +186,15 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         names.any(|name| Some(name.as_str()) == event_type && name != ANY_TYPE)
     }
 
+    /// The parts of the id and of the former one.
+    fn id_parts(&self) -> impl Iterator<Item = &Source> + Clone {
+        self.id.parts().iter().chain(self.former_id.iter().flat_map(Id::parts))
+    }
+
     fn used(&self) -> &Used {
         self.used.get_or_init(|| {
-            let id = if let Id::Parts(parts) = &self.id { &parts[..] } else { &[] };
             let parameters = self.routes.iter().flat_map(|route| &route.parameters).map(|it| &it.source);
-            let mut sources = parameters.chain(id).chain(&self.key).chain(&self.event_type);
+            let mut sources = parameters.chain(self.id_parts()).chain(&self.key).chain(&self.event_type);
             let paths = sources.clone().filter_map(|source| source.pointer.as_ref()?.steps().split_last());
             let parents = BTreeSet::from_iter(paths.flat_map(|(_, parents)| parents).cloned());
             Used { parents: Vec::from_iter(parents), id: sources.any(|source| source.part == Part::Id) }
@@ -183,7 +208,7 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         let event_type = self.read_type(&reader, message);
         reader.event_type = event_type.clone().unwrap_or_default();
         let needs_id = self.used().id || self.id != Id::Library(IdSource::Position);
-        let id = needs_id.then(|| self.read_id(&reader, message)).transpose();
+        let id = needs_id.then(|| Self::read_id(&self.id, &reader, message)).transpose();
         reader.id = id.clone().unwrap_or_default();
         let route = event_type.and_then(|event_type| {
             let version = message.schema_version.as_deref();
@@ -218,8 +243,8 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
         }
     }
 
-    fn read_id(&self, reader: &Reader<'_>, message: &Message) -> Result<MessageId, String> {
-        let parts = match &self.id {
+    fn read_id(id: &Id, reader: &Reader<'_>, message: &Message) -> Result<MessageId, String> {
+        let parts = match id {
             Id::Library(source) => {
                 return match IdPolicy::new(source.clone()).resolve(message) {
                     Ok(Resolved::Own(id)) => Ok(id),
@@ -264,11 +289,10 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
 
     /// Whether anything needs this part decoded.
     pub fn decodes(&self, part: &Part) -> bool {
-        let id = if let Id::Parts(parts) = &self.id { &parts[..] } else { &[] };
         let parameters = self.routes.iter().flat_map(|route| &route.parameters);
         let parameters = parameters
             .filter(|it| it.kind != Kind::Bytes || it.encoding.is_some() || it.source.pointer.is_some());
-        let fields = id.iter().chain(&self.key).filter(|source| source.pointer.is_some());
+        let fields = self.id_parts().chain(&self.key).filter(|source| source.pointer.is_some());
         parameters
             .map(|it| &it.source)
             .chain(fields)
@@ -276,8 +300,33 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
             .any(|source| source.part == *part)
     }
 
-    /// The ids of the releases in which `"type"` in `id` was the message's own type even if `type` named a field.
+    /// The ids under which earlier deployments have recorded messages.
     pub fn former_ids(&self) -> Option<IdPolicy> {
+        match &self.former_id {
+            Some(Id::Library(source)) => Some(IdPolicy::new(source.clone())),
+            Some(Id::Parts(_)) => {
+                let mapping = self.clone();
+                Some(IdPolicy::from_fn(move |message| Some(mapping.read_former_id(message)?.to_string())))
+            }
+            None => self.ids_with_own_type(),
+        }
+    }
+
+    /// The message is as it was delivered, so a CloudEvent may still lack its type.
+    fn read_former_id(&self, message: &Message) -> Option<MessageId> {
+        let decoded = self.decoder.lazily(message);
+        let mut reader = Reader::new(message, &decoded, &self.used().parents);
+        reader.event_type = self.read_type(&reader, message).unwrap_or_default();
+        if reader.event_type.is_none() && self.event_type.is_none() {
+            let event = Attributes::from_headers(message)
+                .or_else(|| is_declared_structured(message).then(|| Attributes::from_body(message))?);
+            reader.event_type = event.map(|event| event.event_type);
+        }
+        Self::read_id(self.former_id.as_ref()?, &reader, message).ok()
+    }
+
+    /// The ids of the releases in which `"type"` in `id` was the message's own type even if `type` named a field.
+    fn ids_with_own_type(&self) -> Option<IdPolicy> {
         let (Id::Parts(parts), Part::Body) = (&self.id, &self.event_type.as_ref()?.part) else { return None };
         let field = |source: &Source| match (&source.part, &source.pointer) {
             (Part::Body, Some(pointer)) => Some(Field::Json(pointer.to_string())),

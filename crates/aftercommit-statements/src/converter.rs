@@ -57,9 +57,11 @@ pub fn install<S: InboxStore>(
                 read(&for_ids, message).ok()?.mapped.id.as_ref().ok()?.as_ref().map(ToString::to_string)
             }),
         });
-    if let Id::Parts(parts) = &mapping.id {
-        // Databases store this text, so it must not change.
-        consumer = consumer.describe_ids(Vec::from_iter(parts.iter().map(ToString::to_string)).join(" and "));
+    if let Some(text) = mapping.id.describe() {
+        consumer = consumer.describe_ids(text);
+    }
+    if let Some(text) = mapping.former_id.as_ref().and_then(Id::describe) {
+        consumer = consumer.describe_former_ids(text);
     }
     if !mapping.key.is_empty() {
         consumer = consumer.key_from(move |message| read(&for_keys, message).ok()?.mapped.key.clone());

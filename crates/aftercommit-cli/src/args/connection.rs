@@ -42,7 +42,12 @@ pub(crate) struct ConnectionArgs {
 impl ConnectionArgs {
     /// Reads the config file, if one is given.
     pub(crate) fn load(&self) -> Result<Option<Config>, CommandError> {
-        self.config.as_deref().map(|path| Config::load(path, self.database.as_deref())).transpose()
+        self.load_for(None)
+    }
+
+    /// The same for a command with `--broker`, which decides the sources of the file's topics.
+    pub(crate) fn load_for(&self, broker: Option<&str>) -> Result<Option<Config>, CommandError> {
+        self.config.as_deref().map(|path| Config::load(path, broker, self.database.as_deref())).transpose()
     }
 
     /// The database's URL, which is required, and the config file.

@@ -17,7 +17,7 @@ const EXAMPLES: &str = r#"Examples:
 A config file, which `aftercommit init` can write:
 consumer = "inventory"
 broker = "amqp://shop:${RABBITMQ_PASSWORD}@localhost"
-source = "orders"
+topics = "orders"
 database = "sqlite:stock.db"
 id = "/orderId"
 key = "/sku"
@@ -86,7 +86,7 @@ pub(crate) struct SampleArgs {
     /// The samples' routing key
     #[arg(long, value_name = "KEY", requires = "try", help_heading = HEADING)]
     pub(crate) routing_key: Option<String>,
-    /// The samples' topic or exchange (default: the first source)
+    /// The samples' topic or exchange (default: the file's first topic)
     #[arg(long, value_name = "NAME", requires = "try", help_heading = HEADING)]
     pub(crate) topic: Option<String>,
 }

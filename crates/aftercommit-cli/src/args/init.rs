@@ -8,7 +8,7 @@ use super::url::SecretUrl;
 const EXAMPLES: &str = "\
 Examples:
   aftercommit init --sample order.json --table orders --database sqlite:shop.db --output orders.toml
-  aftercommit init --sample change.json --table sales.products --broker kafka://localhost:9092 --source shop.public.products
+  aftercommit init --sample change.json --table sales.products --broker kafka://localhost:9092 --topic shop.public.products
 
 Change events give a config that mirrors the table, with no SQL: Debezium's envelope, rows with Kafka Connect's schema, and
 rows with __deleted or __op. Other messages give an INSERT whose columns are matched with the sample's fields by name.
@@ -32,8 +32,11 @@ pub(crate) struct InitArgs {
     /// Broker URL to write to the file. The broker is not contacted
     #[arg(long, value_name = "URL")]
     pub(crate) broker: Option<SecretUrl>,
-    /// The queue or topic (default: the table's name)
+    /// The topic (default: the table's name)
     #[arg(long, value_name = "NAME")]
+    pub(crate) topic: Option<String>,
+    /// An existing queue to read instead of a topic
+    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
     pub(crate) source: Option<String>,
     /// The consumer's name (default: the table's name)
     #[arg(long, value_name = "NAME")]

@@ -42,7 +42,7 @@ pub(crate) struct RunArgs {
 impl RunArgs {
     /// The broker and database URLs. Missing features for both are reported in one error.
     pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CommandError> {
-        let config = self.connection.load()?;
+        let config = self.connection.load_for(self.broker.as_deref())?;
         let url = |setting,
                    option: Option<&str>,
                    default: &str,

@@ -81,7 +81,7 @@ pub(crate) struct TablesArgs {
     /// URL of the copy's database (default: the config file's `database`, else AFTERCOMMIT_DATABASE_URL)
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<SecretUrl>,
-    /// Only the mirror of this source (default: all in the config file)
+    /// Only the mirror of this topic or source (default: all in the config file)
     #[arg(long, value_name = "NAME")]
     pub(crate) source: Option<String>,
     /// The original table (default: the one that the events name, else the one that the source or the copy is named after)

@@ -24,13 +24,13 @@ a tombstone. On a topic with several partitions, only the keys keep a row's chan
 pub(crate) struct PublishArgs {
     /// A JSON Lines file (default: standard input, also written `-`)
     pub(crate) file: Option<PathBuf>,
-    /// A config file of `consume`, which supplies the broker, the destination and the id. Its source is created if missing
+    /// A config file of `consume`, which supplies the broker, the destination and the id. Its queue or topic is created if missing
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Broker URL (default: the config file's `broker`, else AFTERCOMMIT_BROKER_URL)
     #[arg(long, value_name = "URL")]
     pub(crate) broker: Option<SecretUrl>,
-    /// The queue or topic; with --exchange, the routing key
+    /// The queue or topic, or one of the config file's `topics`; with --exchange, the routing key
     #[arg(long, value_name = "NAME", required_unless_present = "config")]
     pub(crate) to: Option<String>,
     /// The exchange, on RabbitMQ, PostgreSQL or a queue file

@@ -228,6 +228,18 @@ fn former_id_uses_the_native_type_unless_that_has_a_route() {
     assert!(mapping("id = ['type', '/n']", "text = 'id'").former_ids().is_none());
 }
 
+#[test]
+fn former_id_is_the_id_that_its_rule_gave() {
+    let mut message = Message::new(r#"{"op": "paid", "order": "{\"n\": 7}", "new": 1}"#).with_id("own");
+    message.headers.append("h", "x");
+    for rule in ["'native'", "'/order/n'", "['type', '/order/n', 'header:h']"] {
+        let before = mapping(&format!("type = '/op'\nid = {rule}"), "text = 'id'");
+        let after = mapping(&format!("type = '/op'\nid = '/new'\nformer_id = {rule}"), "text = 'id'");
+        let expected = Resolved::Own(before.read(&message).id.unwrap().unwrap());
+        assert_eq!(after.former_ids().unwrap().resolve(&message).unwrap(), expected, "{rule}");
+    }
+}
+
 proptest! {
     #[test]
     fn ids_match_the_library_format(text in "[a:\\\\ é]{0,4}", number: i64, key: Vec<u8>, header: Vec<u8>) {

@@ -1,4 +1,4 @@
-//! The keys of a mirror, which are at the top of the file or in a source's table.
+//! The keys of a mirror, which are at the top of the file or in an item of `topics` or `source`.
 
 use std::collections::BTreeMap;
 

@@ -41,7 +41,7 @@ pub(crate) fn check_compatible(configs: &[&Config]) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn check_distinct(configs: &[&Config]) -> Result<(), CommandError> {
+pub(crate) fn check_distinct(configs: &[&Config]) -> Result<(), CommandError> {
     // A renamed consumer's inbox keeps its original name.
     let names = |config: &Config| [config.first().name().clone(), config.first().consumer.clone()];
     for (index, config) in configs.iter().enumerate() {

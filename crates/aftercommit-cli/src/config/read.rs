@@ -9,15 +9,17 @@ use aftercommit_mapping::source::Part;
 use aftercommit_mapping::{Decoder, Id};
 use aftercommit_statements::{Location, Mapping, Route};
 
-use super::mirror::{MIRROR_KEYS, refuse_unused};
+use super::handler_id::handler_id;
+use super::mirror::refuse_unused;
 use super::order::with_order;
 use super::post_keys::{ENDPOINT_KEYS, posting};
 use super::posting::DEFAULT_LANES;
 use super::relay::relay;
 use super::root::Root;
 use super::routes::routes;
-use super::sources::sources;
+use super::sources::{Item, items, mirrors, refuse_repeats};
 use super::table::{Entry, File};
+use super::topics::Topic;
 use super::values::{id_of, name_with, rate, retention_age, schema, source_except, syntax};
 use super::{Config, default_prefetch, parse_storage};
 
@@ -34,15 +36,17 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 39] = [
+pub(super) const FILE_KEYS: [&str; 44] = [
     "consumer",
     "broker",
     "previous_broker",
+    "topics",
     "source",
     "bindings",
     "database",
     "schema",
     "id",
+    "former_id",
     "type",
     "tombstone",
     "key",
@@ -63,6 +67,9 @@ pub(super) const FILE_KEYS: [&str; 39] = [
     "migrate",
     "renamed_from",
     "confirm_new_consumer",
+    "distinct_from",
+    "confirm_new_source",
+    "allow_other_readers",
     "start_at_new_messages",
     "ordered",
     "unordered",
@@ -77,18 +84,15 @@ pub(super) const FILE_KEYS: [&str; 39] = [
 ];
 
 /// The keys that only routes use.
-const ROUTE_KEYS: [&str; 6] = ["on", "id", "type", "tombstone", "key", "ordered_keyless"];
+const ROUTE_KEYS: [&str; 7] = ["on", "id", "former_id", "type", "tombstone", "key", "ordered_keyless"];
 
 pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
     let file = File { name, text };
     let document = file.parse()?;
     let root = Root::new(file.root(&document))?;
     let consumer = name_with(&root.required("consumer", "\"inventory\"")?, ConsumerName::new)?;
-    let source = root.required("source", "\"orders\"")?;
-    let mirror_keys = MIRROR_KEYS.map(|key| root.get(key));
-    let (sources, mirrors) = sources(&source, root.get("bindings").as_ref(), &mirror_keys, &consumer)?;
-    let first = sources.first().ok_or_else(|| source.at.error("expected at least one queue or topic"))?;
-    let has_routes = sources.len() > mirrors.len();
+    let items = items(&root)?;
+    let has_routes = items.iter().any(|item| item.mirror.is_none());
     if !has_routes {
         refuse_unused(&ROUTE_KEYS.map(|key| root.get(key)))?;
     }
@@ -98,30 +102,31 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     let posting = posting(&tables, &endpoint_keys, root.get("verify"), root.get("lease"))?;
     let mode = Mode {
         has_routes,
-        has_mirrors: !mirrors.is_empty(),
+        has_mirrors: items.iter().any(|item| item.mirror.is_some()),
         posts: posting.is_some(),
         verifies: posting.as_ref().is_some_and(|posting| posting.verifies),
     };
-    refuse_contradictions(&root, &source, mode)?;
-    let common = common_subscription(&root, first.clone(), mode)?;
+    refuse_contradictions(&root, &items[0].at, mode)?;
+    let mut common = common_subscription(&root, Subscription::new(consumer.as_str(), &items[0].name)?, mode)?;
+    common.handler_id = handler_id(&tables);
     let limits = Limits::read(&root, mode)?;
     let mapping = mapping(&root, routes, mode)?;
-    let subscriptions = sources.into_iter().map(|own| {
-        let is_mirrored = mirrors.contains_key(&own.source);
-        let mut subscription = common.clone();
-        if is_mirrored {
+    let relay = root.read("relay", relay)?;
+    let prefix = relay.as_ref().and_then(|relay| relay.settings.topic_prefix.as_deref()).unwrap_or_default();
+    let mut subscriptions = Vec::new();
+    for item in &items {
+        let mut subscription = item.subscription(common.clone(), prefix)?;
+        if item.mirror.is_some() {
             // Compaction keeps each row's latest change, which is all that a copy needs.
             subscription = subscription.ordered().allow_unsafe_setting("compaction");
         }
-        subscription.source = own.source;
-        subscription.bindings = own.bindings;
-        subscription.prefetch = limits.prefetch(mode, is_mirrored);
-        subscription
-    });
+        subscription.prefetch = limits.prefetch(mode, item.mirror.is_some());
+        subscriptions.push(subscription);
+    }
+    refuse_repeats(&items, &subscriptions)?;
     // Without a key, more lanes could only be meant for the messages that have none.
     let orders_keyless =
         limits.lanes.is_none() || common.order() == KeyOrder::WithKeyless || !mapping.key.is_empty();
-    let relay = root.read("relay", relay)?;
     Ok(Config {
         file: name.to_owned(),
         broker: root.read("broker", Entry::template)?,
@@ -129,9 +134,11 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         database: root.read("database", Entry::template)?,
         schema: root.read("schema", schema)?,
         schema_registry: root.read("schema_registry", Entry::template)?,
-        subscriptions: subscriptions.collect(),
+        topics: topics(&items, &subscriptions),
+        is_resolved: false,
+        mirrors: mirrors(&items, &subscriptions),
+        subscriptions,
         failures_at: root.get("failures").map(|entry| entry.at),
-        mirrors,
         mapping,
         posting,
         relay,
@@ -148,6 +155,15 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     })
 }
 
+/// The subscriptions are those of the items. That of a topic is bound to it.
+fn topics(items: &[Item], subscriptions: &[Subscription]) -> Vec<Topic> {
+    let topic = |(item, subscription): (&Item, &Subscription)| {
+        let binding = subscription.bindings.first().filter(|_| item.is_topic)?;
+        Some(Topic { name: binding.from.clone(), written: item.name.clone(), at: item.at.clone() })
+    };
+    items.iter().zip(subscriptions).filter_map(topic).collect()
+}
+
 /// What the file does with its messages, which decides its defaults.
 #[derive(Clone, Copy)]
 struct Mode {
@@ -158,7 +174,7 @@ struct Mode {
     verifies: bool,
 }
 
-fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Result<(), CommandError> {
+fn refuse_contradictions(root: &Root<'_>, source: &Location, mode: Mode) -> Result<(), CommandError> {
     if mode.has_mirrors {
         let reason = "a mirror needs its source's history, or its copy lacks rows; remove it";
         root.refuse(&["start_at_new_messages"], true, reason)?;
@@ -172,7 +188,7 @@ fn refuse_contradictions(root: &Root<'_>, source: &Entry<'_>, mode: Mode) -> Res
     }
     if mode.posts && mode.has_mirrors {
         let reason = "a file with `post` cannot have a mirror; give that its own file and consumer";
-        return Err(source.at.error(reason));
+        return Err(source.error(reason));
     }
     if mode.posts
         && let Some(entry) = root.get("max_batch")
@@ -193,6 +209,11 @@ fn common_subscription(
         subscription = name_with(&entry, |original| subscription.renamed_from(original))?;
     }
     subscription.is_confirmed_new = root.flag("confirm_new_consumer", false)?;
+    for name in root.get("distinct_from").map(|entry| entry.items()).unwrap_or_default() {
+        subscription = subscription.distinct_from(name.text()?);
+    }
+    subscription.is_confirmed_source = root.flag("confirm_new_source", false)?;
+    subscription.allows_other_readers = root.flag("allow_other_readers", false)?;
     subscription.starts_at_new_messages = root.flag("start_at_new_messages", false)?;
     subscription.migrates_broker = root.flag("migrate", true)?;
     for name in root.get("allow_unsafe_settings").map(|entry| entry.items()).unwrap_or_default() {
@@ -261,6 +282,7 @@ fn mapping(root: &Root<'_>, routes: Vec<Route>, mode: Mode) -> Result<Mapping, C
     let max_size = root.read("max_decompressed_size", |entry| entry.count(i32::MAX))?;
     let mapping = Mapping {
         id: root.read("id", id_of)?.unwrap_or(Id::Library(IdSource::Native)),
+        former_id: root.read("former_id", id_of)?,
         event_type: root.read("type", |entry| source_except(entry, &[Part::Id, Part::Type], ""))?,
         tombstone: root.read("tombstone", |entry| entry.text().map(str::to_owned))?,
         key: key.collect::<Result<_, _>>()?,
@@ -268,6 +290,13 @@ fn mapping(root: &Root<'_>, routes: Vec<Route>, mode: Mode) -> Result<Mapping, C
         decoder: Decoder::new(max_size.unwrap_or(DEFAULT_MAX_DECOMPRESSED_SIZE)),
         used: std::sync::OnceLock::new(),
     };
+    if let Some(entry) = root.get("former_id")
+        && mapping.former_id.as_ref() == Some(&mapping.id)
+    {
+        return Err(entry
+            .at
+            .error("it is the current id; write the value that `id` had before, or remove it"));
+    }
     if let Some(entry) = root.get("tombstone") {
         mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
     }

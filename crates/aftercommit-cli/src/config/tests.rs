@@ -37,6 +37,14 @@ fn every_key_is_read() {
 }
 
 #[test]
+fn confirmations_reach_the_subscription() {
+    let plain = parsed(FILE.as_bytes()).subscriptions.remove(0);
+    let with = |key: &str| parsed(format!("{key} = true\n{FILE}").as_bytes()).subscriptions.remove(0);
+    assert_eq!(with("confirm_new_source"), plain.clone().confirm_new_source());
+    assert_eq!(with("allow_other_readers"), plain.allow_other_readers());
+}
+
+#[test]
 fn keys_are_ordered_with_failures_in_the_database_unless_the_file_opts_out() {
     use aftercommit::KeyOrder::{ByKey, Unordered, WithKeyless};
 
@@ -103,9 +111,15 @@ fn error_names_file_line_and_key() {
         (
             "source =",
             "sorce =",
-            "stock.toml:2: sorce: unknown key; expected one of consumer, broker, previous_broker, source",
+            "stock.toml:2: sorce: unknown key; expected one of consumer, broker, previous_broker, topics",
         ),
-        ("source = \"orders\"", "", "stock.toml:1: missing key `source`"),
+        ("source = \"orders\"", "", "stock.toml:1: missing key `topics`; add, for example, topics = "),
+        ("retention = \"7d\"", "former_id = 'orderId'", "stock.toml:5: former_id: expected \"native\""),
+        (
+            "id = [\"/orderId\", \"header:tenant\"]",
+            "former_id = 'native'",
+            "stock.toml:3: former_id: it is the current id",
+        ),
         ("\"orders\"", "orders", "stock.toml:2: source: invalid TOML"),
         ("\"orders\"", "7", "stock.toml:2: source: expected a string in quotes, found integer"),
         ("\"/orderId\"", "\"orderId\"", "stock.toml:3: id: expected \"native\""),

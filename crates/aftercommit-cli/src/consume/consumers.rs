@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit::core::driver::Choice;
 use aftercommit::core::driver::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
-use aftercommit::core::{BoxFuture, Order};
+use aftercommit::core::{BoxFuture, Order, RouteSummary};
 use aftercommit::driver::{ConsumerFactory, Program};
 use aftercommit::inbox::driver::LeaseStore;
 use aftercommit::inbox::{Counts, InboxStore};
@@ -178,14 +178,18 @@ impl<S: Store> ConsumerFactory<S> for RoutesFactory {
         })
     }
 
+    fn routes(&self) -> Vec<RouteSummary> {
+        self.0.file.mapping.describe_routes()
+    }
+
     fn stated_pruning(&self) -> Option<bool> {
         self.0.file.config.stated_pruning()
     }
 
     fn unstated_choices<'a>(&'a self, store: &'a S) -> BoxFuture<'a, Result<Vec<Choice>, ServiceError>> {
         Box::pin(async move {
-            let ConsumerFile { mapping, posts, .. } = &self.0.file;
-            if posts.is_some() {
+            let ConsumerFile { config, mapping, .. } = &self.0.file;
+            if config.posting.is_some() {
                 return Ok(Vec::new());
             }
             store.unstated_choices(mapping).await.map_err(|error| self.0.failed(error))
@@ -233,6 +237,10 @@ impl<S: Store> ConsumerFactory<S> for MirrorFactory {
             let consumer = consumer.max_batch(file.config.max_mirror_batch).on_committed(count);
             Ok(self.consumers.configure(self.consumers.with_breaker(consumer), subscriptions))
         })
+    }
+
+    fn routes(&self) -> Vec<RouteSummary> {
+        Vec::new()
     }
 
     fn stated_pruning(&self) -> Option<bool> {

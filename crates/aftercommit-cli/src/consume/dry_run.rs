@@ -155,8 +155,12 @@ pub(super) fn message(sample: &Sample, config: &Config, args: &SampleArgs) -> Re
     message.headers = args.header.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
     message.schema_version =
         args.header.iter().rfind(|(name, _)| name == SCHEMA_VERSION).map(|(_, value)| value.clone());
+    let destination = match &args.topic {
+        Some(name) => config.select(name).map_or(name.as_str(), |it| it.destination()),
+        None => config.first_selected().destination(),
+    };
     message.origin = Origin {
-        destination: args.topic.clone().unwrap_or_else(|| config.first().source.clone()),
+        destination: destination.to_owned(),
         routing_key: args.routing_key.clone(),
         position: Some(sample.line.to_string()),
     };

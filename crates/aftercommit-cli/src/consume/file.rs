@@ -27,13 +27,15 @@ pub(super) struct ConsumerFile {
 impl ConsumerFile {
     /// It needs no server.
     pub(super) fn load(path: &Path, args: &ConsumeArgs) -> Result<Self, CommandError> {
-        let config = Config::load(path, args.database.as_deref())?;
-        if let Some(url) = &args.broker {
-            config.check_failure_storage(url)?;
-        }
+        let config = Config::load(path, args.broker.as_deref(), args.database.as_deref())?;
         let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
         let posts = config.posting.as_ref().map(Posts::new).transpose()?;
         Ok(Self { config, mapping, posts, has_siblings: args.config.len() > 1 })
+    }
+
+    /// For a command that handles no message, and so may lack the secrets of the endpoints and the Schema Registry.
+    pub(super) fn for_declaring(config: Config, has_siblings: bool) -> Self {
+        Self { mapping: Arc::new(config.mapping.clone()), config, posts: None, has_siblings }
     }
 
     /// Names this file in an error that does not start with one of its lines.
@@ -70,8 +72,8 @@ impl ConsumerFile {
     pub(super) fn check_relay(&self, database: &Database) -> Result<(), CommandError> {
         let Some(settings) = self.config.relay_settings() else { return Ok(()) };
         with_store!(database, |store| {
-            let relay = settings.apply(Relay::new(store.outbox()))?;
-            check_settings(&relay).map_err(|error| CommandError::Usage(format!("relay: {error}")))
+            let relay = settings.apply(Relay::new(store.outbox()), &[])?;
+            check_settings(&relay, "").map_err(|error| CommandError::Usage(format!("relay: {error}")))
         })
     }
 
@@ -86,11 +88,13 @@ impl ConsumerFile {
         if let Some(posts) = &self.posts {
             return posts.try_samples(Some(database), config, mapping, (samples, args)).await;
         }
-        let source = args.topic.as_ref().unwrap_or(&config.first().source);
-        match config.mirrors.get(source) {
+        let selected =
+            args.topic.as_ref().map_or_else(|| Some(config.first_selected()), |it| config.select(it));
+        match selected.and_then(|it| config.mirrors.get(&it.subscription.source)) {
             Some(mirror) => try_mirror::run(database, config, mirror, (samples, args)).await,
             None if mapping.routes.is_empty() => {
-                Err(CommandError::Usage(format!("the config file has no source {source}; correct --topic")))
+                let topic = args.topic.as_deref().unwrap_or_default();
+                Err(CommandError::Usage(format!("the config file has no source {topic}; correct --topic")))
             }
             None => dry_run::run(database, config, mapping, (samples, args)).await,
         }

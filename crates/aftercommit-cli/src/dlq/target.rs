@@ -28,6 +28,8 @@ pub(super) struct Target<'a> {
     config: Option<Config>,
     /// Without [its own config file](Self::own_config), the recorded subscriptions that the options select.
     recorded: Vec<Deployment>,
+    /// Set if `--source` names a topic of the config file.
+    topic_source: Option<String>,
 }
 
 impl<'a> Target<'a> {
@@ -36,10 +38,14 @@ impl<'a> Target<'a> {
         role: Role,
         stop: &'a CancellationToken,
     ) -> Result<Self, CommandError> {
-        let config = args.connection.load()?;
-        let mut target = Self { args, stop, is_database: false, role, config, recorded: Vec::new() };
+        let config = args.connection.load_for(args.broker.as_deref())?;
+        let mut target =
+            Self { args, stop, is_database: false, role, config, recorded: Vec::new(), topic_source: None };
         if target.own_config().is_none() {
-            target.recorded = target.read_records(args.consumer.as_deref()).await?;
+            target.recorded = target.read_records(args.consumer.as_deref(), args.source.as_deref()).await?;
+        } else {
+            target.resolve_topics().await?;
+            target.topic_source = target.find_topic_source().await?;
         }
         let storage = match (args.failures, target.own_config()) {
             (Some(storage), _) => storage,
@@ -50,10 +56,31 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    async fn read_records(&self, consumer: Option<&str>) -> Result<Vec<Deployment>, CommandError> {
+    async fn resolve_topics(&mut self) -> Result<(), CommandError> {
+        let Ok(Some(url)) = self.database_url() else { return Ok(()) };
+        let Some(config) = &mut self.config else { return Ok(()) };
+        let store = self.args.store.with_config(Some(config));
+        unless_stopped(self.stop, "the database", config.resolve_by_record(&url, &store)).await
+    }
+
+    /// A name under which the consumer has read a source keeps that meaning, because its stored messages may remain.
+    async fn find_topic_source(&self) -> Result<Option<String>, CommandError> {
+        let (Some(config), Some(name)) = (self.own_config(), &self.args.source) else { return Ok(None) };
+        let selected = config.select_source(name).filter(|it| config.knows_sources() && it.source != *name);
+        let Some(subscription) = selected else { return Ok(None) };
+        let records = self.read_records(Some(subscription.consumer.as_str()), None).await?;
+        let was_source = records.iter().any(|record| record.source == *name || record.has_read(name));
+        Ok((!was_source).then(|| subscription.source.clone()))
+    }
+
+    async fn read_records(
+        &self,
+        consumer: Option<&str>,
+        source: Option<&str>,
+    ) -> Result<Vec<Deployment>, CommandError> {
         let Ok(Some(url)) = self.database_url() else { return Ok(Vec::new()) };
         let store = self.args.store.with_config(self.config.as_ref());
-        let read = known::deployments(&url, &store, consumer, self.args.source.as_deref());
+        let read = known::deployments(&url, &store, consumer, source);
         self.wait_for_database(async { Ok(read.await) }).await
     }
 
@@ -70,7 +97,7 @@ impl<'a> Target<'a> {
         if first.states_failures() {
             return Ok(first.failures);
         }
-        let records = self.read_records(Some(first.consumer.as_str())).await?;
+        let records = self.read_records(Some(first.consumer.as_str()), self.source_option()).await?;
         let is_at_broker = records.iter().any(|record| {
             let is_current = config.subscriptions.iter().any(|it| it.source == record.source);
             is_current && record.stage == Stage::Started && record.failures() == FailureStorage::Broker
@@ -109,13 +136,18 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn source(&self) -> Option<&str> {
-        let name = self.name(self.args.source.as_deref(), |record| &record.source);
+        let name = self.name(self.source_option(), |record| &record.source);
         name.or_else(|| self.own_config()?.only_source())
+    }
+
+    /// `--source`, where a topic of the config file stands for its source.
+    fn source_option(&self) -> Option<&str> {
+        self.topic_source.as_deref().or(self.args.source.as_deref())
     }
 
     /// Those of the config file.
     pub(super) fn subscriptions(&self) -> &[Subscription] {
-        self.own_config().map_or(&[], |config| &config.subscriptions)
+        self.own_config().filter(|config| config.knows_sources()).map_or(&[], |config| &config.subscriptions)
     }
 
     pub(super) fn retention(&self) -> Option<Duration> {

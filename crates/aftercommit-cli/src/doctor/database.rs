@@ -42,7 +42,8 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
     let admin = database.admin()?;
     let mut uses = Uses::default();
     // Only a named consumer is known to start with this role.
-    if subject.is_named {
+    let knows_sources = subject.config.as_ref().is_none_or(|config| config.knows_sources());
+    if subject.is_named && knows_sources {
         uses.subscriptions = &subject.subscriptions;
     }
     uses.may_be_operator = subject.may_be_operator;

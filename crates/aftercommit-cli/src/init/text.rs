@@ -97,15 +97,18 @@ pub(super) fn connection(args: &InitArgs) -> String {
             |url| format!("{key} = {}", quoted(url)),
         )
     };
-    let [consumer, source] =
-        [&args.consumer, &args.source].map(|name| quoted(name.as_ref().unwrap_or(&args.table)));
+    let consumer = quoted(args.consumer.as_ref().unwrap_or(&args.table));
+    let topic = quoted(args.topic.as_ref().unwrap_or(&args.table));
+    let input = match &args.source {
+        Some(source) => format!("# The existing queue or topic.\nsource = {}", quoted(source)),
+        None => format!("# The topic that producers publish to, or a list of them.\ntopics = {topic}"),
+    };
     let schema = args.schema.as_ref().map(|name| format!("schema = {}\n", quoted(name))).unwrap_or_default();
     format!(
         "# Messages are deduplicated under this name, which all instances share.
 consumer = {consumer}
 {}
-# The queue or topic, or a list of them.
-source = {source}
+{input}
 {}
 {schema}",
         url("broker", args.broker.as_deref()),

@@ -4,22 +4,16 @@ pub(super) use aftercommit::core::driver::handover::BROKER as PRODUCT;
 use aftercommit::driver::product_of;
 use aftercommit_diagnostics::command::CommandError;
 
-use crate::args::StoreArgs;
-use crate::config::{Config, broker_url};
+use crate::args::{MigrateArgs, StoreArgs};
 
-/// Returns whether the broker has tables. Without the option, migrating a database does not depend on another broker's URL.
-pub(super) async fn migrate(option: Option<&str>, config: Option<&Config>) -> Result<bool, CommandError> {
-    let url = match broker_url(option, config) {
-        Err(error) if option.is_some() || config.is_some_and(Config::has_broker_in_postgres) => {
-            return Err(error);
-        }
-        url => url.unwrap_or_default(),
-    };
+/// Returns whether the broker has tables.
+pub(super) async fn migrate(args: &MigrateArgs, url: Option<&str>) -> Result<bool, CommandError> {
     match url.filter(|url| product_of(url).is_ok_and(|product| product.name == PRODUCT)) {
-        Some(url) => create_tables(&url).await.map(|()| true),
-        None if option.is_some() => {
-            Err(CommandError::Usage("only a broker in PostgreSQL has tables; omit --broker".to_owned()))
-        }
+        Some(url) => create_tables(url).await.map(|()| true),
+        None if args.broker.is_some() && args.config.is_empty() => Err(CommandError::Usage(
+            "only a broker in PostgreSQL has tables; omit --broker, or pass the --config files whose queues to declare"
+                .to_owned(),
+        )),
         None => Ok(false),
     }
 }

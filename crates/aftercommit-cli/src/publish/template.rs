@@ -1,13 +1,14 @@
 //! Turns a line into a message.
 
 use aftercommit::core::{Headers, MessageId, Origin};
-use aftercommit::{Destination, IdSource, Message};
+use aftercommit::{IdSource, Message};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::json::{Document, Pointer};
 use aftercommit_mapping::{Decoder, ReusedIds};
 use aftercommit_statements::Mapping;
 
 use super::changes::Changes;
+use super::target::Target;
 use crate::args::PublishArgs;
 use crate::config::Config;
 use crate::{output, samples};
@@ -18,8 +19,7 @@ pub(super) struct Template {
     event_type: Option<EventType>,
     key: Option<Pointer>,
     headers: Headers,
-    /// What a consumer will see as the message's origin.
-    origin: Origin,
+    target: Target,
     /// How the config file's consumer will read it, unless that is a mirror.
     mapping: Option<Mapping>,
     /// How a mirror will read it.
@@ -43,12 +43,13 @@ impl Template {
     pub(super) fn new(
         args: &PublishArgs,
         config: Option<&Config>,
-        to: &Destination,
+        target: &Target,
     ) -> Result<Self, CommandError> {
         // With --exchange, --to names no source.
         let is_mirrored = |config: &&Config| {
+            let selected = args.to.as_ref().and_then(|to| config.select(to));
             config.mapping.routes.is_empty()
-                || args.to.as_ref().is_some_and(|to| config.mirrors.contains_key(to))
+                || selected.is_some_and(|it| config.mirrors.contains_key(&it.subscription.source))
         };
         let mirror = config.filter(is_mirrored).map(|config| config.mapping.decoder.clone());
         let mapping = config.filter(|_| mirror.is_none()).map(|config| config.mapping.clone());
@@ -77,10 +78,7 @@ impl Template {
             event_type,
             key: args.key.clone(),
             headers: args.header.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect(),
-            origin: Origin {
-                routing_key: Some(to.routing_key.clone()).filter(|key| !key.is_empty()),
-                ..Origin::new(&to.name)
-            },
+            target: target.clone(),
             mapping,
             mirror,
             reused_ids: ReusedIds::default(),
@@ -101,7 +99,7 @@ impl Template {
         let body = message.body.clone();
         let document =
             Document::parse(body.as_deref().unwrap_or(b"null")).map_err(|error| not_json(line, &error))?;
-        (message.headers, message.origin) = (self.headers.clone(), self.origin.clone());
+        message.headers = self.headers.clone();
         // PostgreSQL's queue and sqlqueue keep the version outside the headers.
         message.schema_version = schema_version(&message.headers);
         message.native.set("content_type", "application/json");
@@ -109,6 +107,12 @@ impl Template {
             Some(EventType::Fixed(name)) => Some(name.clone()),
             Some(EventType::Field(pointer)) => Some(document.text(pointer)?),
             None => None,
+        };
+        // As a consumer will see it.
+        let to = self.target.destination_of(&message);
+        message.origin = Origin {
+            routing_key: Some(to.routing_key).filter(|key| !key.is_empty()),
+            ..Origin::new(&to.name)
         };
         if let (None, Some(pointer)) = (&message.key, &self.key) {
             message.key = Some(document.text(pointer)?.into());

@@ -24,7 +24,8 @@ impl Job {
 
     /// The consumer uses another URL than the test's queries.
     pub(crate) fn configure_for(&self, database: &str, config: &str) {
-        let source = if config.contains("source =") { "" } else { "source = 's'" };
+        let has_source = config.contains("source =") || config.contains("topics =");
+        let source = if has_source { "" } else { "source = 's'" };
         let common =
             format!("consumer = 'c'\nbroker = 'sqlqueue:queue.db'\ndatabase = '{database}'\n{source}");
         self.home.write("c.toml", format!("{common}\n{config}"));

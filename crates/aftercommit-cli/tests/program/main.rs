@@ -73,6 +73,7 @@ mod read_only;
 mod reconcile;
 mod relay;
 mod relay_crash;
+mod retire;
 #[cfg(all(feature = "rocketmq", feature = "rabbitmq", feature = "postgres"))]
 mod rocketmq;
 mod role;
@@ -95,6 +96,7 @@ mod stored;
 mod suite;
 mod table_defaults;
 mod telemetry;
+mod topics;
 #[cfg(feature = "full")]
 mod upgrade;
 mod variables;

@@ -12,7 +12,7 @@ fn queued(home: &Home) -> Vec<Message> {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let broker = connect(&home.url("sqlqueue", "queue.db")).await.unwrap();
         let orders =
-            Subscription::new("inventory", "orders").unwrap().unordered().with_prefetch(1000).unwrap();
+            Subscription::topic("inventory", "orders").unwrap().unordered().with_prefetch(1000).unwrap();
         let count = broker.lag(&orders).await.unwrap().unwrap();
         let (mut source, mut deliveries) = (broker.source(&orders).await.unwrap(), Vec::new());
         while (deliveries.len() as u64) < count {

@@ -39,11 +39,10 @@ pub(crate) fn stays_exact(broker: &str, database: &str, orders: u32) {
         drop(start(orders / (KILLS + 1) * kill));
     }
     let mut consumer = start(orders);
-    let (runtime, subscription) = (
-        tokio::runtime::Runtime::new().unwrap(),
-        aftercommit::Subscription::new("inventory", "orders").unwrap(),
-    );
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let connected = runtime.block_on(aftercommit::connect(broker)).unwrap();
+    let mut subscription = aftercommit::Subscription::topic("inventory", "orders").unwrap();
+    aftercommit::driver::adapt_topic(&mut subscription, connected.product()).unwrap();
     consumer
         .until("the last duplicates", |_| runtime.block_on(connected.lag(&subscription)).unwrap() == Some(0));
     assert!(consumer.stop().contains("dead-lettered 0\n"));

@@ -197,7 +197,7 @@ fn keeps_one_effect_in_order(language: Language, broker: &str) {
     let retries = ["'1s'"; 50].join(", ");
     example.edit("relay = true", &format!("relay = true\ntimeout = '1s'\nlease = '3s'\nretry = [{retries}]"));
     if let Some(topic) = example.server.as_ref().map(Database::name).filter(|_| !broker.starts_with("amqp")) {
-        example.edit("source = \"inventory\"\nbindings = [\"orders/#\"]", &format!("source = '{topic}'"));
+        example.edit("topics = \"orders\"", &format!("topics = '{topic}'"));
         example.replace("app.js", "'orders'", &format!("'{topic}'"));
     }
     let ports = [(); 3].map(|()| reserve().unwrap());
