@@ -20,6 +20,17 @@ pub fn covers(pattern: &str, wanted: &str) -> bool {
     reached.last() == Some(&true)
 }
 
+/// Whether `pattern` matches a routing key, in which `*` and `#` are ordinary words.
+#[must_use]
+pub fn matches(pattern: &str, routing_key: &str) -> bool {
+    if pattern == "#" || pattern == routing_key {
+        return true;
+    }
+    // `covers` takes `*` for exactly one word.
+    let words: Vec<_> = routing_key.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
+    covers(pattern, &words.join("."))
+}
+
 /// An empty key has no words.
 fn words(key: &str) -> impl Iterator<Item = &str> {
     key.split('.').filter(move |_| !key.is_empty())

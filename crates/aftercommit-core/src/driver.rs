@@ -19,7 +19,7 @@ pub mod backoff {
 
 /// Binding keys of topic exchanges: `*` matches one word, and `#` any number of words.
 pub mod binding_key {
-    pub use crate::binding_key::covers;
+    pub use crate::binding_key::{covers, matches};
 }
 
 /// JSON bodies as producers write them: plain, with a byte order mark, or in Schema Registry framing.

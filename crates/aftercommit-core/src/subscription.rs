@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::binding_key::covers;
+use crate::binding_key::matches;
 pub use crate::config_error::ConfigError;
 use crate::event_type::EventType;
 use crate::identity::ConsumerName;
@@ -34,7 +34,7 @@ impl Binding {
     /// Whether it routes a message for this destination, as a topic exchange does.
     #[must_use]
     pub fn matches(&self, destination: &Destination) -> bool {
-        self.from == destination.name && covers(&self.key, &destination.routing_key)
+        self.from == destination.name && matches(&self.key, &destination.routing_key)
     }
 }
 
@@ -202,9 +202,16 @@ impl Subscription {
     /// ```
     ///
     /// # Errors
-    /// [`ConfigError`] if `original` is not a valid [`ConsumerName`].
+    /// [`ConfigError`] if `original` is not a valid [`ConsumerName`], or if the subscription already has another original name.
     pub fn renamed_from(mut self, original: impl Into<String>) -> Result<Self, ConfigError> {
         let original = ConsumerName::new(original)?;
+        if self.new_name.is_some() && original != self.consumer {
+            let reason = format!(
+                "it names both {} and {original}; keep only the consumer's first name",
+                self.consumer
+            );
+            return Err(ConfigError::Invalid { what: "renamed_from", reason });
+        }
         if self.is_topic
             && let Some(topic) = self.source.strip_suffix(self.consumer.as_str())
         {
@@ -447,7 +454,7 @@ impl Subscription {
     /// Adds a binding that must lead to the source.
     #[must_use]
     pub fn with_binding(mut self, from: impl Into<String>, key: impl Into<String>) -> Self {
-        self.bindings.push(Binding::new(from, key));
+        self.bindings.push(Binding::new(prefixed(&self.topic_prefix, &from.into()), key));
         self
     }
 

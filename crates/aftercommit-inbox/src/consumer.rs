@@ -278,6 +278,10 @@ impl<S: InboxStore> Consumer<S> {
         mut self,
         is_ignored: impl Fn(&Message) -> bool + Send + Sync + 'static,
     ) -> Self {
+        let earlier = self.settings.hooks.ignored.take();
+        let is_ignored = move |message: &Message| {
+            earlier.as_ref().is_some_and(|earlier| earlier(message)) || is_ignored(message)
+        };
         self.settings.hooks.ignored = Some(Arc::new(is_ignored));
         self
     }
@@ -362,10 +366,11 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// Whether the consumer [declares](aftercommit_core::Broker::declare) its subscription again once its source has been missing for
-    /// 20 s, or for [`check_every`](Self::check_every) if that is shorter. It reports the possible loss either way. Default: `false`.
+    /// 20 s, or for [`check_every`](Self::check_every) if that is shorter. It reports the possible loss either way. With `true`, it also
+    /// removes the bindings that its program has dropped. Default: `false`, and in a service whether that declares.
     #[must_use]
     pub const fn declare_when_missing(mut self, is_enabled: bool) -> Self {
-        self.settings.declares_when_missing = is_enabled;
+        self.settings.declares_when_missing = Some(is_enabled);
         self
     }
 
@@ -420,11 +425,17 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
+    /// Adds a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
     /// is stored, and must not block. A panic in it is caught and logged. A message that runs again and fails again is reported again.
     #[must_use]
     pub fn on_dead_letter(mut self, callback: impl Fn(&DeadLettered) + Send + Sync + 'static) -> Self {
-        self.on_dead_letter = Some(Arc::new(callback));
+        let earlier = self.on_dead_letter.take();
+        self.on_dead_letter = Some(Arc::new(move |dead_letter| {
+            if let Some(earlier) = &earlier {
+                earlier(dead_letter);
+            }
+            callback(dead_letter);
+        }));
         self
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(crate) waits_for_servers: bool,
     pub(crate) pruning: Pruning,
     pub(crate) check_every: Duration,
-    pub(crate) declares_when_missing: bool,
+    pub(crate) declares_when_missing: Option<bool>,
     pub(crate) lag_every: Option<Duration>,
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
@@ -36,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) id_function: Option<String>,
     /// The same for `former_ids`.
     pub(crate) former_id_function: Option<String>,
+    /// A method whose second call has replaced what the first had set.
+    pub(crate) repeated_call: Option<&'static str>,
     /// Another consumer name under which an inbox record makes a message a duplicate.
     pub(crate) second_inbox: Option<ConsumerName>,
     /// The name under which sequences are stored, if the source has replaced a queue on another broker.
@@ -76,13 +78,14 @@ impl Default for Settings {
             waits_for_servers: true,
             pruning: Pruning::Unstated,
             check_every: Duration::from_secs(60),
-            declares_when_missing: false,
+            declares_when_missing: None,
             lag_every: Some(Duration::from_secs(30)),
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
             former_ids: None,
             id_function: None,
             former_id_function: None,
+            repeated_call: None,
             second_inbox: None,
             original_source: None,
             accepts_mixed_types: false,
@@ -140,6 +143,10 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
+    pub(crate) fn declares(&self) -> bool {
+        self.declares_when_missing == Some(true)
+    }
+
     pub(crate) fn orders_keyless(&self) -> bool {
         self.ordered_keyless == Some(true)
     }
@@ -232,6 +239,11 @@ impl Settings {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
+        if let Some(what) = self.repeated_call {
+            let reason =
+                "it is called twice, and the second call would replace the first; remove one".to_owned();
+            return Err(ConfigError::Invalid { what, reason });
+        }
         for (what, zero) in [
             ("lanes", self.lanes == Some(0)),
             ("max batch", self.max_batch == 0),

@@ -13,11 +13,20 @@ pub use crate::store::{
     Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, Place, Token, Unsent, Verdict,
 };
 
-/// Checks a relay's settings as its start does, without a server.
+/// Checks a relay's settings as its start does, without a server. `prefix` is the one that its service gives it.
 ///
 /// # Errors
 /// [`ConfigError`] for the first setting that is invalid.
-pub fn check_settings<S: crate::OutboxStore>(relay: &crate::Relay<S>) -> Result<(), ConfigError> {
+pub fn check_settings<S: crate::OutboxStore>(
+    relay: &crate::Relay<S>,
+    prefix: &str,
+) -> Result<(), ConfigError> {
+    let own = &relay.settings.topic_prefix;
+    if !own.is_empty() && !prefix.is_empty() && own != prefix {
+        let reason =
+            format!("the relay has {own:?}, and its service {prefix:?}; set only Service::topic_prefix");
+        return Err(ConfigError::Invalid { what: "the topic prefix", reason });
+    }
     relay.settings.check()
 }
 

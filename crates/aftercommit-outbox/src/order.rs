@@ -42,6 +42,13 @@ impl Orders {
         self
     }
 
+    /// Takes the default and the overrides of `later`, and keeps its own other overrides.
+    pub(crate) fn updated(mut self, later: Self) -> Self {
+        self.default = later.default;
+        self.overrides.extend(later.overrides);
+        self
+    }
+
     /// Returns the order for a destination.
     #[must_use]
     pub fn of(&self, destination: &str) -> Order {

@@ -149,7 +149,7 @@ impl<S: OutboxStore> Relay<S> {
     /// Sets the order in which an aggregate's events are published. Default: [`Order::Strict`](crate::Order::Strict).
     #[must_use]
     pub fn order(mut self, orders: Orders) -> Self {
-        self.settings.orders = orders;
+        self.settings.orders = self.settings.orders.updated(orders);
         self
     }
 
@@ -232,8 +232,8 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Publishes only the events for these exchanges or topics, as the outbox names them. Other relays must publish the rest. It
-    /// replaces any earlier limit.
+    /// Publishes only the events for these exchanges or topics, as the outbox names them. Other relays must publish the rest. A
+    /// relay with a second limit refuses to start.
     ///
     /// ```
     /// # use aftercommit_outbox::{OutboxStore, Relay};
@@ -244,14 +244,14 @@ impl<S: OutboxStore> Relay<S> {
     /// ```
     #[must_use]
     pub fn only_destinations(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.settings.destinations = DestinationLimit::Only(names.into_iter().map(Into::into).collect());
+        self.settings.limit_to(DestinationLimit::Only(names.into_iter().map(Into::into).collect()));
         self
     }
 
     /// Like [`only_destinations`](Self::only_destinations), for all exchanges or topics but these.
     #[must_use]
     pub fn except_destinations(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        self.settings.destinations = DestinationLimit::Except(names.into_iter().map(Into::into).collect());
+        self.settings.limit_to(DestinationLimit::Except(names.into_iter().map(Into::into).collect()));
         self
     }
 
@@ -263,10 +263,16 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets a callback for each failed event, called after the failure is recorded. It must not block.
+    /// Adds a callback for each failed event, called after the failure is recorded. It must not block.
     #[must_use]
     pub fn on_failed(mut self, callback: impl Fn(&Failed) + Send + Sync + 'static) -> Self {
-        self.on_failed = Some(Arc::new(callback));
+        let earlier = self.on_failed.take();
+        self.on_failed = Some(Arc::new(move |event| {
+            if let Some(earlier) = &earlier {
+                earlier(event);
+            }
+            callback(event);
+        }));
         self
     }
 

@@ -14,14 +14,6 @@ pub struct Inspection {
     pub unbound: Vec<Binding>,
 }
 
-/// Whether a route's key matches a routing key, as in a topic exchange.
-#[must_use]
-pub fn matches(pattern: &str, routing_key: &str) -> bool {
-    // In a routing key, `#` is one ordinary word. `covers` takes `*` for such a word.
-    let words: Vec<_> = routing_key.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
-    covers(pattern, &words.join("."))
-}
-
 /// Returns the bindings of a subscription that none of its queue's routes covers.
 #[must_use]
 pub fn unbound(subscription: &Subscription, routes: &[Binding]) -> Vec<Binding> {

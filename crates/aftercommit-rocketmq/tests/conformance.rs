@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::{self, BrokerFixture};
-use aftercommit_conformance::trial::{self, Absent, Trial};
+use aftercommit_conformance::trial::{self, Trial};
 use test_support::rocketmq::Fixture;
 
 /// The other tests may receive past an unsettled message of their queue, which a FIFO topic does not allow.
@@ -24,14 +24,5 @@ fn main() -> ExitCode {
 
 fn suite(fixture: Fixture) -> impl Iterator<Item = Trial> {
     let fixture: Arc<dyn BrokerFixture> = Arc::new(fixture);
-    broker::trials(&fixture).into_iter().map(skip_idle_reader)
-}
-
-/// That test opens a source without receiving from it. The `broker` tests check a source that waits for messages.
-fn skip_idle_reader(trial: Trial) -> Trial {
-    if !trial.name().ends_with("subscription_has_readers_only_while_it_is_open") {
-        return trial;
-    }
-    let reason = "a source that does not poll cannot be told from a killed one".to_owned();
-    trial.without(Absent { what: "idle readers".to_owned(), reason })
+    broker::trials(&fixture).into_iter()
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use aftercommit::core::RouteSummary;
 use aftercommit::core::driver::dead_letter::readable;
 use aftercommit::core::handling::{is_rebuilding, record_append};
 use aftercommit::core::{ConsumerName, Fault, StoreError};
@@ -269,7 +270,7 @@ pub(super) fn refuse_epoch_times(
 
 #[async_trait]
 impl<S: Dialect> Handler<S> for SqlHandler<S> {
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         Some(self.mapping.describe_routes())
     }
 

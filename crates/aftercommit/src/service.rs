@@ -19,7 +19,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxFuture, Broker, RouteSummary, Secret, Subscription};
 use aftercommit_inbox::driver::store::IntoInbox;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
-use aftercommit_inbox::{Consumer, Handler, InboxStore, shutdown_signal};
+use aftercommit_inbox::{Consumer, Handler, InboxStore};
 use aftercommit_outbox::Relay;
 use aftercommit_outbox::driver::HasOutbox;
 
@@ -51,7 +51,8 @@ use crate::endpoints::{Endpoints, InstallError};
 #[non_exhaustive]
 pub struct Service<S: InboxStore> {
     pub(crate) parts: Parts<S>,
-    shutdown: BoxFuture<'static, ()>,
+    /// Without any, it shuts down at a signal.
+    pub(crate) shutdown_triggers: Vec<BoxFuture<'static, ()>>,
     server_shutdown_timeout: Duration,
     #[cfg(feature = "endpoints")]
     pub(crate) address: Option<String>,
@@ -152,7 +153,7 @@ impl<S: InboxStore + Clone> Service<S> {
                 stores_failures: None,
                 topic_prefix: String::new(),
             },
-            shutdown: Box::pin(shutdown_signal()),
+            shutdown_triggers: Vec::new(),
             server_shutdown_timeout: Duration::from_secs(30),
             #[cfg(feature = "endpoints")]
             address: None,
@@ -240,9 +241,9 @@ impl<S: InboxStore + Clone> Service<S> {
         self
     }
 
-    /// Shuts down when `trigger` completes, instead of on SIGTERM or SIGINT.
+    /// Shuts down when `trigger` or that of an earlier call completes, instead of on SIGTERM or SIGINT.
     pub fn shutdown_on(mut self, trigger: impl Future<Output = ()> + Send + 'static) -> Self {
-        self.shutdown = Box::pin(trigger);
+        self.shutdown_triggers.push(Box::pin(trigger));
         self
     }
 

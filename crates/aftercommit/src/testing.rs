@@ -81,6 +81,7 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
     /// Starts the service, and waits up to 30 s for that. Its brokers, topic prefix, address and shutdown trigger are not used,
     /// except that it refuses the subscriptions and routes that its kind of broker would.
     pub async fn start(mut service: Service<S>) -> Result<Self, TestError> {
+        service.shutdown_triggers.clear();
         // Failures at the broker imply an order, which the test keeps.
         service.parts.apply_failure_storage();
         let mut broker = TestBroker::like(service.parts.broker.product().ok());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::core::RouteSummary;
 use aftercommit::core::ConsumerName;
 use aftercommit::http::Endpoint;
 use aftercommit::inbox::InboxStore;
@@ -103,7 +104,7 @@ impl<S: InboxStore> LeaseHandler<S> for Routes {
         matches!(self.endpoint(message), Ok(None))
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         Some(self.mapping.describe_routes())
     }
 

@@ -46,3 +46,10 @@ fn empty_consumer_or_source_name_is_refused() {
     assert!(Subscription::new("", "orders").is_err());
     assert!(Subscription::new("billing", "").is_err());
 }
+
+#[test]
+fn later_call_keeps_the_prefix_and_the_original_name() {
+    let orders = Subscription::new("dispatch", "orders").unwrap().with_topic_prefix("test.");
+    assert_eq!(orders.clone().with_binding("sales", "#").bindings, [Binding::new("test.sales", "#")]);
+    assert!(orders.renamed_from("shipping").unwrap().renamed_from("parcels").is_err());
+}

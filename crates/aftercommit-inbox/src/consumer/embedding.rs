@@ -36,6 +36,14 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// Makes it [declare](Self::declare_when_missing) its subscription, unless it states otherwise.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn declare_by_default(mut self) -> Self {
+        self.settings.declares_when_missing.get_or_insert(true);
+        self
+    }
+
     /// States whether messages without a key [run one at a time](Self::ordered_keyless), whatever its deployment has recorded.
     #[doc(hidden)]
     #[must_use]

@@ -23,7 +23,9 @@ impl<S: InboxStore> Consumer<S> {
     /// It reads the message before any [converter](Self::converter). A transaction is preceded by one query if the two ids differ.
     #[must_use]
     pub fn former_ids(mut self, policy: IdPolicy) -> Self {
-        self.settings.former_ids = Some(policy);
+        if self.settings.former_ids.replace(policy).is_some() {
+            self.settings.repeated_call = Some("Consumer::former_ids");
+        }
         self
     }
 
@@ -81,7 +83,9 @@ impl<S: InboxStore> Consumer<S> {
         key_of: impl Fn(&Message) -> Option<T> + Send + Sync + 'static,
     ) -> Self {
         let key_of = move |message: &Message| key_of(message).map(|key| Bytes::copy_from_slice(key.as_ref()));
-        self.settings.hooks.key = Some(Arc::new(key_of));
+        if self.settings.hooks.key.replace(Arc::new(key_of)).is_some() {
+            self.settings.repeated_call = Some("Consumer::key_from");
+        }
         self
     }
 
@@ -102,11 +106,17 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// Sets a callback for each message that a handler has applied or rejected, for example to count it once although its handler
+    /// Adds a callback for each message that a handler has applied or rejected, for example to count it once although its handler
     /// ran several times. It runs after the commit, so a crash can skip it. It must not block; a panic is caught and logged.
     #[must_use]
     pub fn on_committed(mut self, callback: impl Fn(&Message) + Send + Sync + 'static) -> Self {
-        self.settings.hooks.on_committed = Some(Arc::new(callback));
+        let earlier = self.settings.hooks.on_committed.take();
+        self.settings.hooks.on_committed = Some(Arc::new(move |message| {
+            if let Some(earlier) = &earlier {
+                earlier(message);
+            }
+            callback(message);
+        }));
         self
     }
 }

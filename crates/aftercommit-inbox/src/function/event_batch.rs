@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use aftercommit_core::{EventType, Failure, Message, RouteSummary};
+use aftercommit_core::{ConfigError, EventType, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
@@ -93,6 +93,10 @@ where
 
     fn ignores(&self, message: &Message) -> bool {
         self.form.takes(message).is_ok_and(|is_taken| !is_taken)
+    }
+
+    fn check_routes(&self) -> Result<(), ConfigError> {
+        self.form.routes.check()
     }
 
     fn routes(&self) -> Option<Vec<RouteSummary>> {

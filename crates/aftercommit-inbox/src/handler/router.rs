@@ -102,7 +102,7 @@ impl<S: InboxStore, X> Router<S, X> {
         self
     }
 
-    /// Ignores every type without a route. A message without a type is still poison. It cannot follow a [`fallback`](Self::fallback).
+    /// Ignores every type without a route. A message without a type is still poison. It cannot be beside a [`fallback`](Self::fallback).
     #[must_use]
     pub fn ignore_others(mut self) -> Self {
         self.0.ignore_others();

@@ -147,8 +147,16 @@ impl<H, X> Routes<H, X> {
 
     fn insert(&mut self, event_type: String, version: u32, route: Route<H, X>) {
         let what = format!("{event_type} version {version}");
+        let is_ignored = self
+            .rules
+            .ignored
+            .iter()
+            .any(|(name, ignored)| *name == event_type && *ignored == version.to_string());
         let versions = self.versions.entry(event_type).or_default();
         self.rules.note_conflict(&what, versions.get(&version.to_string()), &route.functions);
+        if is_ignored {
+            self.rules.note_conflict_with("ignore", &what, &route.functions);
+        }
         versions.insert(version.to_string(), route);
     }
 
@@ -158,7 +166,10 @@ impl<H, X> Routes<H, X> {
     }
 
     pub(crate) fn ignore<E: EventType>(&mut self) {
-        self.rules.ignored.push((E::TYPE, E::VERSION.to_string()));
+        let version = E::VERSION.to_string();
+        let earlier = self.versions.get(E::TYPE).and_then(|versions| versions.get(&version));
+        self.rules.note_conflict(&format!("{} version {version}", E::TYPE), earlier, &["ignore"]);
+        self.rules.ignored.push((E::TYPE, version));
     }
 
     pub(crate) fn ignore_others(&mut self) {
@@ -168,6 +179,9 @@ impl<H, X> Routes<H, X> {
 
     pub(crate) fn fallback(&mut self, route: Route<H, X>) {
         self.rules.note_conflict("the other types", self.fallback.as_ref(), &route.functions);
+        if self.rules.ignores_others {
+            self.rules.note_conflict_with("ignore_others", "the other types", &route.functions);
+        }
         self.fallback = Some(route);
     }
 
@@ -255,8 +269,12 @@ impl<H, X> Routes<H, X> {
 
 impl Rules {
     fn note_conflict<H, X>(&mut self, what: &str, earlier: Option<&Route<H, X>>, later: &[&str]) {
-        let Some(earlier) = earlier else { return };
-        let earlier = earlier.functions.join(" and ");
+        if let Some(earlier) = earlier {
+            self.note_conflict_with(&earlier.functions.join(" and "), what, later);
+        }
+    }
+
+    fn note_conflict_with(&mut self, earlier: &str, what: &str, later: &[&str]) {
         self.conflicts.push(format!("{} would replace {earlier} for {what}", later.join(" and ")));
     }
 }

@@ -75,7 +75,7 @@ impl SourceWatch<'_> {
             self.missing_since = Some(Instant::now());
             return;
         };
-        if !settings.declares_when_missing || since.elapsed() < GRACE.min(settings.check_every) {
+        if !settings.declares() || since.elapsed() < GRACE.min(settings.check_every) {
             return;
         }
         let consumer = &subscription.consumer;

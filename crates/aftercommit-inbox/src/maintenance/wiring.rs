@@ -108,7 +108,7 @@ impl Maintenance {
         history.types.extend(own.types.iter().cloned());
         history.starting_types.retain(|name, _| !is_retired(name) && !own.types.contains(name));
         let has_removed = !history.removed_bindings.is_disjoint(&own.bindings);
-        if has_removed && self.settings.declares_when_missing {
+        if has_removed && self.settings.declares() {
             self.broker.declare(&self.subscription).await?;
         }
         history.removed_bindings.retain(|binding| !own.bindings.contains(binding));
@@ -124,9 +124,7 @@ impl Maintenance {
 
     /// A subscription without bindings leaves them to an operator, and without heartbeats it is unknown which ones are in use.
     fn removes_bindings(&self) -> bool {
-        self.settings.declares_when_missing
-            && self.settings.operator_control
-            && !self.wiring.bindings.is_empty()
+        self.settings.declares() && self.settings.operator_control && !self.wiring.bindings.is_empty()
     }
 
     fn is_used(&self, binding: &StoredBinding, others: &[Instance]) -> bool {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use aftercommit_core::driver::binding_key::covers;
-use aftercommit_core::{Binding, Signal};
+use aftercommit_core::Signal;
+use aftercommit_core::driver::binding_key;
 use tokio::time::Instant;
 
 use crate::broker::control::Loss;
@@ -33,12 +33,7 @@ pub(crate) struct Route {
 
 impl Route {
     pub(crate) fn matches(&self, routing_key: &str) -> bool {
-        if self.key == Binding::ALL || self.key == routing_key {
-            return true;
-        }
-        // In a routing key, `#` is one ordinary word. `covers` takes `*` for such a word.
-        let words: Vec<_> = routing_key.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
-        covers(&self.key, &words.join("."))
+        binding_key::matches(&self.key, routing_key)
     }
 }
 

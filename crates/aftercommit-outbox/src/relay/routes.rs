@@ -230,8 +230,14 @@ impl RouteCheck {
 
     /// Checks once more, because a route that is missing now may be back before any relay checks again.
     async fn finish(&mut self) {
-        let broker = &*self.broker;
         let timeout = LAST_CHECK_TIMEOUT.min(self.settings.shutdown_timeout / 2);
+        let has_recorded = self.routes.iter().any(|route| route.requirement != Requirement::Stated);
+        if has_recorded
+            && let Ok(Ok(recorded)) = tokio::time::timeout(timeout / 2, self.read_recorded()).await
+        {
+            self.adopt(&recorded);
+        }
+        let broker = &*self.broker;
         let finish = async |route: &mut Route| {
             let history = &mut route.history;
             let inspection = inspect(broker, &route.consumer, route.requirement, timeout);
@@ -266,6 +272,7 @@ impl RouteCheck {
 
     async fn conclude(&mut self, index: usize, snapshot: Result<Snapshot, StoreError>, found: Found) {
         match found {
+            Found::Missing(_) if self.is_retired(index).await => {}
             Found::Missing(missing) => {
                 self.report_missing(index, &missing);
                 let history = &mut self.routes[index].history;
@@ -284,6 +291,13 @@ impl RouteCheck {
                 Err(error) => self.report_unchecked(index, &chain(&error)),
             },
         }
+    }
+
+    /// Whether a missing route was retired since the records were read. Its gap would concern a later consumer of that name.
+    async fn is_retired(&self, index: usize) -> bool {
+        let route = &self.routes[index];
+        let is_new_gap = route.requirement != Requirement::Stated && !route.has_gap();
+        is_new_gap && self.read_recorded().await.is_ok_and(|all| !all.iter().any(|it| route.is_of(it)))
     }
 
     fn report_missing(&mut self, index: usize, missing: &str) {

@@ -31,6 +31,7 @@ pub(crate) struct Settings {
     pub(crate) orders: Orders,
     pub(crate) allowed_unroutable: AllowedUnroutable,
     pub(crate) destinations: DestinationLimit,
+    pub(crate) has_second_limit: bool,
     pub(crate) topic_prefix: String,
 }
 
@@ -53,6 +54,7 @@ impl Default for Settings {
             orders: Orders::default(),
             allowed_unroutable: AllowedUnroutable::default(),
             destinations: DestinationLimit::default(),
+            has_second_limit: false,
             topic_prefix: String::new(),
         }
     }
@@ -62,6 +64,11 @@ impl Default for Settings {
 const RECORDING_MARGIN: Duration = Duration::from_secs(10);
 
 impl Settings {
+    pub(crate) fn limit_to(&mut self, destinations: DestinationLimit) {
+        self.has_second_limit |= self.destinations != DestinationLimit::default();
+        self.destinations = destinations;
+    }
+
     pub(crate) fn target(&self, broker: &dyn Broker) -> RelayTarget {
         RelayTarget::new(broker.identity(), self.topic_prefix.clone(), self.destinations.clone())
     }
@@ -82,6 +89,10 @@ impl Settings {
             if zero {
                 return Err(ConfigError::Zero { what });
             }
+        }
+        if self.has_second_limit {
+            let reason = "a second call of only_destinations or except_destinations would replace the first; name all destinations in one";
+            return Err(ConfigError::Invalid { what: "the relay's destinations", reason: reason.to_owned() });
         }
         if self.destinations == DestinationLimit::Only(Vec::new()) {
             return Err(ConfigError::Empty { what: "only_destinations" });

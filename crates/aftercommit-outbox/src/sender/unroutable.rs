@@ -10,7 +10,7 @@ use crate::routes::RecordedConsumer;
 use crate::store::Claimed;
 
 /// Follows the error of an unroutable event.
-pub(crate) const ADVICE: &str = "bind a queue, or if the event needs no subscriber, run the relay with --allow-unroutable or \
+pub(crate) const ADVICE: &str = "bind a queue or add a subscription, or if the event needs no subscriber, run the relay with --allow-unroutable or \
     --allow-unroutable-type (Relay::allow_unroutable, Relay::allow_unroutable_type)";
 
 #[derive(Clone, Debug, Default)]

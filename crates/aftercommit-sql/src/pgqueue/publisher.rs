@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::binding_key::matches;
 use aftercommit_core::driver::facts::HEARTBEAT_INTERVAL;
 use aftercommit_core::driver::{chain, inert, message};
 use aftercommit_core::{BoxError, Destination, Fault, Message, Origin, StoreError};
-use aftercommit_queue::topology::matches;
 use aftercommit_queue::{Envelope, MessageWriter, Routed};
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use aftercommit::core::RouteSummary;
 use aftercommit::sql::MySqlInbox;
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 use aftercommit::{BatchHandler, Consumer, Failure, Handled, Handler as _, Message};
@@ -101,7 +102,7 @@ impl BatchHandler<MySqlInbox> for Batched {
         true
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         self.0.routes()
     }
 

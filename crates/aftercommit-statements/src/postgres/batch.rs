@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use aftercommit::core::RouteSummary;
 use aftercommit::sql::PgInbox;
 use aftercommit::sql::sqlx::postgres::PgConnection;
 use aftercommit::{BatchHandler, Failure, Handled, Handler, Message};
@@ -49,7 +50,7 @@ impl BatchHandler<PgInbox> for Batched {
         true
     }
 
-    fn routes(&self) -> Option<Vec<String>> {
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
         self.0.routes()
     }
 

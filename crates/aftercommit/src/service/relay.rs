@@ -11,7 +11,7 @@ use super::Brokers;
 
 /// The relay starts last, so the service runs its checks in advance.
 pub(crate) trait AnyRelay: Any + Send + Sync {
-    fn check_settings(&self) -> Result<(), ConfigError>;
+    fn check_settings(&self, prefix: &str) -> Result<(), ConfigError>;
 
     fn check_other_relays(
         &self,
@@ -23,8 +23,8 @@ pub(crate) trait AnyRelay: Any + Send + Sync {
 }
 
 impl<S: OutboxStore> AnyRelay for Relay<S> {
-    fn check_settings(&self) -> Result<(), ConfigError> {
-        check_settings(self)
+    fn check_settings(&self, prefix: &str) -> Result<(), ConfigError> {
+        check_settings(self, prefix)
     }
 
     fn check_other_relays(

@@ -5,7 +5,8 @@ use std::future::pending;
 
 use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{BoxError, BoxFuture, Signal};
-use aftercommit_inbox::InboxStore;
+use aftercommit_inbox::{InboxStore, shutdown_signal};
+use futures_util::future::select_all;
 use tokio_util::sync::CancellationToken;
 
 use super::start::Started;
@@ -58,7 +59,11 @@ impl<S: InboxStore + Clone> Service<S> {
         let stop = parts.handle.stop.clone();
         let _stop = stop.drop_guard_ref();
         let signals = async {
-            self.shutdown.await;
+            if self.shutdown_triggers.is_empty() {
+                shutdown_signal().await;
+            } else {
+                select_all(self.shutdown_triggers).await;
+            }
             tracing::info!("shutting down; waiting for the work in flight");
             stop.cancel();
             pending().await

@@ -42,7 +42,7 @@ impl<S: InboxStore + Clone> Parts<S> {
             return Err(ConfigError::Invalid { what: "the service", reason }.into());
         }
         if let Some(relay) = &self.relay {
-            relay.check_settings().map_err(RelayError::Config)?;
+            relay.check_settings(&self.topic_prefix).map_err(RelayError::Config)?;
         }
         let product = self.broker.product()?;
         if let Some(url) = &self.previous_broker {
@@ -249,7 +249,7 @@ impl<S: InboxStore + Clone> Parts<S> {
                 consumer = consumer.prune(false);
             }
             if self.declares {
-                consumer = consumer.declare_when_missing(true);
+                consumer = consumer.declare_by_default();
             }
             prepared.push(Prepared { member, consumer, subscriptions: member.subscriptions.clone() });
         }

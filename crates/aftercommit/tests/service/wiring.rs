@@ -6,7 +6,7 @@ use aftercommit::outbox::{Event, OutboxStore as _, Relay};
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::SqliteConnection;
 use aftercommit::testing::TestService;
-use aftercommit::{Broker as _, Destination, EventType, Message, Router, Service, Subscription};
+use aftercommit::{Broker as _, Destination, EventType, IdPolicy, Message, Router, Service, Subscription};
 
 use crate::fixture::{APPLIED, Fixture, eventually, handler, orders, refusal, start_and_stop, while_running};
 
@@ -214,4 +214,32 @@ async fn later_call_keeps_the_relays_settings() {
         eventually(async || handle.not_ready().concat().starts_with("routes: absent"), true),
     )
     .await;
+}
+
+#[tokio::test]
+async fn later_call_that_would_replace_a_route_or_limit_is_refused() {
+    let it = Fixture::new().await;
+    let routed = |router: Router<SqliteInbox>| it.service().consumer(topic("orders"), router);
+    let two_policies = |store| {
+        let consumer = aftercommit::Consumer::new(store, handler());
+        consumer.former_ids(IdPolicy::json("/a")).former_ids(IdPolicy::json("/b"))
+    };
+    let limited = it.service().relay_with(|relay| relay.only_destinations(["orders"]));
+    for (service, expected) in [
+        (routed(Router::new().event(accept::<Placed>).ignore::<Placed>()), "ignore would replace"),
+        (
+            routed(Router::new().ignore::<Placed>().event(accept::<Placed>)),
+            "would replace ignore for order.placed",
+        ),
+        (routed(Router::new().ignore_others().fallback(handler())), "would replace ignore_others"),
+        (it.service().consumer_with(topic("orders"), two_policies), "it is called twice"),
+        (limited.relay_with(|relay| relay.except_destinations(["mails"])), "name all destinations in one"),
+        (
+            it.service().topic_prefix("a.").relay_with(|relay| relay.topic_prefix("b.")),
+            "set only Service::topic_prefix",
+        ),
+    ] {
+        let error = refusal(service).await;
+        assert!(error.contains(expected), "{error}");
+    }
 }

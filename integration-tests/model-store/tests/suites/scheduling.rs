@@ -66,8 +66,8 @@ impl Service {
         let name = format!("c-{}-{}-{}", setup.is_stored, setup.blocks_keys, outage.as_secs());
         let retry =
             if setup.blocks_keys { RetryPolicy::default().blocking_keys() } else { RetryPolicy::default() };
-        let subscription =
-            Subscription::new(name, "orders").unwrap().unordered().failures_at_broker().with_retry(retry);
+        let subscription = Subscription::new(&name, &name).unwrap().with_binding(&name, "#");
+        let subscription = subscription.unordered().failures_at_broker().with_retry(retry);
         let subscription = if setup.is_stored { subscription.failures_in_database() } else { subscription };
         let (broker, calls, outage_ends) =
             (crate::new_broker(), Arc::new(AtomicU32::new(0)), Instant::now() + outage);
@@ -102,7 +102,7 @@ impl Service {
             let message = Message::new("").with_key(key.unwrap_or(&id).to_owned()).with_id(id);
             let message = message.with_type(if kind == "unrouted" { kind } else { "order" });
             publisher
-                .publish(Outgoing::new(Destination::new("").with_routing_key("orders"), message))
+                .publish(Outgoing::new(Destination::new(&self.subscription.source), message))
                 .await
                 .unwrap();
         }

@@ -140,9 +140,13 @@ async fn subscription_has_readers_only_while_it_is_open(ctx: TestContext) -> Tes
     let other_source = declare_another(&ctx, "first", "other").await?.subscription;
     let undeclared = ctx.sandbox.at_broker("undeclared", "undeclared")?;
 
-    let source = ctx.source().await?;
-    until(&ctx, "a reader", || async { Ok(observer.has_readers(&ctx.subscription).await? == Some(true)) })
-        .await?;
+    let mut source = ctx.source().await?;
+    let has_reader = || async { Ok(observer.has_readers(&ctx.subscription).await? == Some(true)) };
+    // A broker may not tell a source that does not poll from a killed one.
+    tokio::select! {
+        result = until(&ctx, "a reader", has_reader) => result?,
+        received = source.recv(1) => return Err(format!("an empty source has returned {received:?}").into()),
+    }
     for unread in [&other_source, &undeclared] {
         let has_readers = observer.has_readers(unread).await?;
         ensure!(has_readers == Some(false), "has_readers is {has_readers:?} for {}", unread.source);

@@ -60,7 +60,7 @@ async fn consumer_names_are_case_sensitive<S: InboxStore>(ctx: TestContext<S>) -
     let mut consumers = Vec::new();
     let names = ["billing", "Billing"];
     for name in names {
-        let subscription = ctx.subscription_of(name, TOPIC)?;
+        let subscription = ctx.subscription_of(name, TOPIC)?.confirm_new_consumer();
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_as(setup, subscription).await?);

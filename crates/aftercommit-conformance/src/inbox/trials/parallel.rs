@@ -45,7 +45,7 @@ async fn two_consumers_each_apply_an_event_once<S: InboxStore>(ctx: TestContext<
     let names = ["billing", "mailer"];
     let mut consumers = Vec::new();
     for name in names {
-        let subscription = ctx.subscription_of(name, TOPIC)?;
+        let subscription = ctx.subscription_of(name, TOPIC)?.confirm_new_consumer();
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_as(setup, subscription).await?);

@@ -173,7 +173,7 @@ async fn retries_delayed_by_the_broker_use_no_prefetch_slot<S: InboxStore>(
 
 async fn retry_reaches_only_its_own_consumer<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let own = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
-    let other = ctx.subscription_of("mailer", TOPIC)?;
+    let other = ctx.subscription_of("mailer", TOPIC)?.confirm_new_consumer();
     ctx.broker.declare(&other).await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use aftercommit_core::Binding;
-use aftercommit_queue::topology::matches;
+use aftercommit_core::driver::binding_key::matches;
 use aftercommit_queue::{Envelope, Routed};
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;

@@ -1,4 +1,4 @@
-use aftercommit_core::Destination;
+use aftercommit_core::{Destination, Subscription};
 use aftercommit_end_to_end::products::{self, Product};
 use serde_json::json;
 use test_servers::services::pulsar::Operator;
@@ -28,6 +28,9 @@ async fn event_rejected_by_a_schema_is_retried_until_enforcement_ends() {
     })
     .await;
     let broker = products::connect(&Product::Pulsar.url("")).await.unwrap();
+    for topic in [&typed, &plain] {
+        broker.declare(&Subscription::new("reader", topic).unwrap()).await.unwrap();
+    }
     let relay = test_relay(db.inbox().outbox()).attempts(u32::MAX).start(broker).await.unwrap();
     db.append(&[
         event(&Destination::new(&typed), "typed"),
