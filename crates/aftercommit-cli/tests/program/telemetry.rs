@@ -50,7 +50,7 @@ fn consume_exports_a_child_of_the_message_with_any_log_filter() {
         assert_eq!(log.contains("process{"), filter == "trace", "{log}");
 
         let [(service, span)] = &collector.spans()[..] else { panic!("{:?}", collector.spans()) };
-        assert_eq!((service.as_str(), span.name.as_str()), ("aftercommit", "process orders"));
+        assert_eq!((service.as_str(), span.name.as_str()), ("aftercommit", "process orders.inventory"));
         assert_eq!(span.trace_id, TRACE.to_be_bytes());
         assert_eq!(span.parent_span_id, PARENT.to_be_bytes());
         assert_eq!(attribute(&span.attributes, "messaging.message.id"), "o-0");
@@ -69,7 +69,7 @@ fn relay_exports_a_child_of_the_event() {
     let ((home, database), collector) = (example_home(), Collector::start(Some(200)));
     home.run(&["publish", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     home.migrate(&database);
-    let insert = "INSERT INTO outbox_events (destination, routing_key, payload, headers) VALUES ('', 'orders', X'7b7d'";
+    let insert = "INSERT INTO outbox_events (destination, routing_key, payload, headers) VALUES ('orders', 'order.created', X'7b7d'";
     query(&database, &format!("{insert}, '{{\"traceparent\":\"{}\"}}')", traceparent()));
     let url = format!("{}/spans", collector.url);
     let variables = [
