@@ -86,7 +86,7 @@ impl<'a> Pair<'a> {
         let names = match (table, &recorded.table) {
             (Some(table), _) => vec![table.to_owned()],
             (None, Some(name)) => vec![last_parts(kind, name)],
-            (None, None) => vec![last_parts(kind, &subscription.source), mirror.table.clone()],
+            (None, None) => vec![last_parts(kind, topic_of(subscription)), mirror.table.clone()],
         };
         for name in &names {
             let found =
@@ -159,6 +159,14 @@ impl fmt::Debug for Pair<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pair").field("mirror", &self.mirror).finish_non_exhaustive()
     }
+}
+
+/// On a broker that routes messages, a topic's source is a queue that is named after it.
+pub(crate) fn topic_of(subscription: &Subscription) -> &str {
+    let topic = subscription.source.strip_suffix(&format!(".{}", subscription.consumer));
+    topic
+        .filter(|topic| subscription.bindings.iter().any(|it| it.from == *topic))
+        .unwrap_or(&subscription.source)
 }
 
 /// The last two parts of a name such as `shop.public.products`, as SQL writes them.

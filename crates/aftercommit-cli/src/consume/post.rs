@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::core::RouteSummary;
 use aftercommit::core::ConsumerName;
+use aftercommit::core::RouteSummary;
 use aftercommit::http::Endpoint;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::driver::LeaseStore;

@@ -78,6 +78,7 @@ async fn start(
         let retry = RetryPolicy::new([2, 30, 120].map(Duration::from_secs))?;
         let subscription = Subscription::new(name, format!("{name}.orders"))?
             .with_binding("orders", "order.created")
+            .confirm_new_consumer()
             .with_retry(retry);
         let subscription = if has_stored_failures { subscription } else { subscription.failures_at_broker() };
         broker.declare(&subscription).await?;

@@ -78,14 +78,16 @@ fn status_does_not_advise_retiring_a_consumer_that_may_have_been_renamed() {
 }
 
 #[test]
-fn another_id_field_warns() {
+fn another_id_field_is_refused_once_a_message_is_handled() {
     let job = Job::new(None, SCHEMA, &format!("id = '/id'\n{STATEMENTS}"));
-    job.start(&[]).stop();
+    let consumer = job.start(&[]);
+    publish(&job, &["a"], &[]);
+    job.until_rows("totals", 1);
+    consumer.stop();
     job.configure(&format!("id = ['type', '/id']\n{STATEMENTS}"));
-    let log = job.start(&[]).stop();
-    assert!(
-        log.contains("by the field /id at its last start, and now by the event type and the field /id"),
-        "{log}"
+    job.run("consume").expect_prints(
+        2,
+        &["by the field /id, and now would by the event type and the field /id", "former_id"],
     );
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::setup::{JSON_CONVERTER, heartbeat_query};
 use crate::DEFAULT_PLACEHOLDER;
-use crate::pair::Pair;
+use crate::pair::{Pair, topic_of};
 use crate::table::{Column, Kind};
 
 pub(super) struct Setting {
@@ -400,12 +400,13 @@ impl Connector {
                 ));
             }
         }
-        if let Some(topic) = topic.filter(|topic| *topic != pair.subscription.source) {
-            let what = format!("it publishes to {topic}, but the mirror reads {}", pair.subscription.source);
+        let mirrored = topic_of(pair.subscription);
+        if let Some(topic) = topic.filter(|topic| topic != mirrored) {
+            let what = format!("it publishes to {topic}, but the mirror reads {mirrored}");
             findings.push(Finding::warn(
                 "the connector's topic.prefix",
                 what,
-                "correct it, or `source` in the config file",
+                "correct it, or `topics` in the config file",
             ));
         }
         findings

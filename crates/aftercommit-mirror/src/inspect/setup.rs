@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::connector::SETTINGS;
 use super::{failed, postgres};
 use crate::DEFAULT_PLACEHOLDER;
-use crate::pair::{Databases, Pair};
+use crate::pair::{Databases, Pair, topic_of};
 use crate::target::reader::Located;
 
 pub(super) const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
@@ -28,8 +28,7 @@ pub(super) fn heartbeat_query(pair: &Pair<'_>) -> String {
 
 /// The `topic.prefix` with which the connector publishes to the mirror's source, or else the database's name.
 fn prefix<'a>(pair: &'a Pair<'_>) -> &'a str {
-    pair.subscription
-        .source
+    topic_of(pair.subscription)
         .strip_suffix(&format!(".{}", pair.original_name()))
         .unwrap_or(&pair.original.database)
 }

@@ -183,7 +183,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
     const ODD: &str = "\0'; {failures} $1 \\ é";
     let odd =
         Message::new(ODD).with_id(&ODD[1..]).with_type(ODD.repeat(999)).with_key(b"\0\xff".repeat(9999));
-    let other = Harness::new(database, Subscription::new("shipping", "orders").unwrap().unordered()).await;
+    let other = Harness::new(database, Subscription::new("shipping", "parcels").unwrap().unordered()).await;
     let harness = Harness::new(database, orders(hourly())).await;
     let running = harness.run(Mode::Single).await.join(other.run(Mode::Single).await);
     other.recorder.fail(ODD, 1, Failure::poison);

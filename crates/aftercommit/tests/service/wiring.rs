@@ -176,15 +176,21 @@ async fn source_with_a_backlog_can_be_dropped_by_a_rollback_but_not_replaced() {
 async fn missing_queue_of_a_stopped_consumer_holds_back_pruning_until_it_has_its_events() {
     let it = Fixture::new().await;
     start_and_stop(service(&it, orders("mail")).consumer(orders("stock"), handler())).await;
-    let relay = |relay: Relay<_>| relay.check_every(OFTEN).keep_published(Some(Duration::from_millis(1)));
+    let relay =
+        |relay: Relay<_>| relay.check_every(10 * OFTEN).keep_published(Some(Duration::from_millis(1)));
     while_running(service(&it, orders("stock")).relay_with(relay), async {
         it.broker.retire(&orders("mail")).await.unwrap();
         it.append("a1").await;
         it.wait_for_rows(RELAY_CONDITIONS, &["blocked"]).await;
         it.append("a2").await;
         it.wait_for_rows(APPLIED, &["stock a1", "stock a2"]).await;
-        let all = ["mail a1", "mail a2", "stock a1", "stock a2"];
-        while_running(service(&it, orders("mail")), it.wait_for_rows(APPLIED, &all)).await;
+        while_running(service(&it, orders("mail")), async {
+            it.append("a3").await;
+            let in_order =
+                "SELECT message_id FROM inbox_messages WHERE consumer_name = 'mail' ORDER BY processed_at";
+            it.wait_for_rows(in_order, &["a1", "a2", "a3"]).await;
+        })
+        .await;
         it.wait_for_rows(RELAY_CONDITIONS, &[]).await;
     })
     .await;

@@ -85,11 +85,16 @@ struct Delays {
 impl RelaySettings {
     /// Changes only what is given, so that flags can be applied after a file's settings.
     /// The `later` settings, which are applied next, replace its order and its limit.
-    pub(crate) fn apply<S: OutboxStore>(&self, mut relay: Relay<S>, later: &[&Self]) -> Result<Relay<S>, CommandError> {
+    pub(crate) fn apply<S: OutboxStore>(
+        &self,
+        mut relay: Relay<S>,
+        later: &[&Self],
+    ) -> Result<Relay<S>, CommandError> {
         if !self.order.is_empty() && later.iter().all(|it| it.order.is_empty()) {
             relay = relay.order(self.orders());
         }
-        let keeps_limit = later.iter().all(|it| it.only_destination.is_empty() && it.except_destination.is_empty());
+        let keeps_limit =
+            later.iter().all(|it| it.only_destination.is_empty() && it.except_destination.is_empty());
         if keeps_limit && !self.only_destination.is_empty() {
             relay = relay.only_destinations(&self.only_destination);
         }

@@ -70,7 +70,7 @@ fn unread_source_is_reported_and_moved(database: Option<String>) {
     job.rows("UPDATE limits SET n = 1000");
     job.run_on_database("dlq replay --id a1").expect(0);
 
-    job.configure(&format!("source = 'v2'\n{CONFIG}"));
+    job.configure(&format!("source = 'v2'\nconfirm_new_source = true\n{CONFIG}"));
     job.run_on_database("dlq stats --config c.toml").expect_prints(0, &[MOVE]);
     let (new, console) = (job.start(&[]), Console::of(&job));
     console.shows("overview", MOVE);
