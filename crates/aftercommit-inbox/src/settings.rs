@@ -36,6 +36,8 @@ pub(crate) struct Settings {
     pub(crate) id_function: Option<String>,
     /// The same for `former_ids`.
     pub(crate) former_id_function: Option<String>,
+    /// Where a config file reads a message's type.
+    pub(crate) type_rule: Option<String>,
     /// A method whose second call has replaced what the first had set.
     pub(crate) repeated_call: Option<&'static str>,
     /// Another consumer name under which an inbox record makes a message a duplicate.
@@ -85,6 +87,7 @@ impl Default for Settings {
             former_ids: None,
             id_function: None,
             former_id_function: None,
+            type_rule: None,
             repeated_call: None,
             second_inbox: None,
             original_source: None,

@@ -57,6 +57,9 @@ pub fn install<S: InboxStore>(
                 read(&for_ids, message).ok()?.mapped.id.as_ref().ok()?.as_ref().map(ToString::to_string)
             }),
         });
+    let type_rule =
+        mapping.event_type.as_ref().map_or_else(|| "its own type".to_owned(), ToString::to_string);
+    consumer = consumer.describe_types(type_rule);
     if let Some(text) = mapping.id.describe() {
         consumer = consumer.describe_ids(text);
     }

@@ -91,6 +91,23 @@ fn another_id_field_is_refused_once_a_message_is_handled() {
     );
 }
 
+#[test]
+fn another_type_field_is_refused_while_other_types_are_skipped() {
+    const PLACED: &str = "[on.placed]\nparams.id.text = '/id'\nsql = 'INSERT INTO totals VALUES (:id)'";
+    let skipping = |field: &str| format!("id = '/id'\ntype = '{field}'\n{PLACED}\n[on.'*']\nsql = []");
+    let job = Job::new(None, SCHEMA, &skipping("/kind"));
+    job.publish([r#"{"id": "a", "kind": "placed"}"#.to_owned()], &[]);
+    let consumer = job.start(&[]);
+    job.until_rows("totals", 1);
+    consumer.stop();
+    job.configure(&skipping("/type"));
+    job.run("consume").expect_prints(2, &["would now take a message's type from /type"]);
+    for config in [format!("id = '/id'\ntype = '/type'\n{PLACED}"), skipping("/type"), skipping("/kind")] {
+        job.configure(&config);
+        job.start(&[]).stop();
+    }
+}
+
 fn rebuild_skips_the_outbox_statement(database: Option<String>) {
     let broker = test_servers::services::kafka::url().unwrap();
     let topic = format!("rebuild-{}", uuid::Uuid::new_v4().simple());

@@ -44,6 +44,14 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// Says where its converter reads a message's type. The database records the text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describe_types(mut self, text: String) -> Self {
+        self.settings.type_rule = Some(text);
+        self
+    }
+
     /// States whether messages without a key [run one at a time](Self::ordered_keyless), whatever its deployment has recorded.
     #[doc(hidden)]
     #[must_use]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::ConfigError;
 use aftercommit_core::driver::inert;
+use aftercommit_core::{ConfigError, RouteSummary};
 
 use super::{Deployment, Stage};
 use crate::environment;
@@ -42,6 +42,25 @@ pub(super) fn check_ids(
         inert(replaced),
         remaining.as_secs().div_ceil(3600)
     ))
+}
+
+/// Refuses a new rule for the type while all other types are skipped, because a mistake in it would skip every message.
+pub(super) fn check_types(
+    name: &str,
+    before: &Deployment,
+    now: &Deployment,
+    routes: &[RouteSummary],
+) -> Result<(), ConfigError> {
+    let skips_others = routes.iter().any(|route| route.event_type.is_none() && route.is_ignored);
+    let new_rule = now.type_rules.difference(&before.type_rules).next();
+    let Some(rule) = new_rule.filter(|_| skips_others && !before.type_rules.is_empty()) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "{name} would now take a message's type from {rule}, and skip every message for which that names no table; deploy this \
+         change without the table [on.\"*\"] first, so that such a message is a dead letter"
+    );
+    Err(ConfigError::Invalid { what: "the key `type`", reason })
 }
 
 /// Returns one warning for each change that the program states, or that cannot be told from a refactoring.

@@ -95,6 +95,8 @@ pub struct Deployment {
     pub(super) earlier_ids: BTreeSet<String>,
     /// The last of those, and when it was replaced, in seconds since 1970.
     pub(super) replaced_ids: Option<(String, i64)>,
+    /// Where its config files have read a message's type.
+    pub(super) type_rules: BTreeSet<String>,
     /// Whether some of its messages were ever recorded only under the name that it was renamed to.
     pub(super) has_second_inbox: bool,
     /// The crates of its routes' functions.

@@ -92,6 +92,7 @@ impl Startup {
         let name = subscription.name().as_str();
         if details.has_inbox {
             changes::check_ids(name, before, &now, former_ids.as_deref())?;
+            changes::check_types(name, before, &now, details.routes)?;
         }
         let same_inbox = records.iter().filter(|record| record.consumer == now.consumer && record.has_run());
         let sources = Vec::from_iter(same_inbox.chain([before]).map(Deployment::describe_source));
@@ -167,6 +168,7 @@ fn started(
         first_messages: before.first_messages.clone(),
         earlier_ids: before.earlier_ids.clone(),
         replaced_ids: before.replaced_ids.clone(),
+        type_rules: before.type_rules.iter().chain(&details.settings.type_rule).cloned().collect(),
         source_id: before.source_id.clone(),
         is_queue: before.is_queue,
         original_source: before.original_source.clone(),

@@ -32,7 +32,8 @@ impl Maintenance {
                 // The poller's health already reports an unavailable database.
                 tracing::debug!(error = %inert(chain(error)), "failed to count the stored messages");
             }
-            self.health.status().has_no_stored_rows = totals.as_ref().is_ok_and(|it| it.rows.is_empty());
+            let is_empty = totals.as_ref().is_ok_and(|it| it.rows.is_empty());
+            self.health.status().has_no_stored_rows = is_empty;
             if let Ok(totals) = &totals {
                 let has_waiting = totals.rows.iter().any(|(state, _)| *state == State::Waiting);
                 blocked.check(storage, has_waiting).await;
@@ -47,7 +48,9 @@ impl Maintenance {
             }
             gauge!(name::STORED_OVERDUE, "consumer" => consumer.to_string(), "product" => product)
                 .set(totals.map_or(f64::NAN, |totals| totals.overdue.as_secs_f64()));
-            let interval = (began.elapsed() * IDLE_FACTOR).min(MAX_INTERVAL);
+            // A slow count of no rows only shows a busy machine, and must not hide another instance's first dead letter.
+            let interval =
+                if is_empty { MIN_INTERVAL } else { (began.elapsed() * IDLE_FACTOR).min(MAX_INTERVAL) };
             while self.tick(MIN_INTERVAL).await && began.elapsed() + MIN_INTERVAL < interval {}
         }
     }
