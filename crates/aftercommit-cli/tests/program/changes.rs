@@ -101,7 +101,7 @@ fn another_type_field_is_refused_while_other_types_are_skipped() {
     job.until_rows("totals", 1);
     consumer.stop();
     job.configure(&skipping("/type"));
-    job.run("consume").expect_prints(2, &["would now take a message's type from /type"]);
+    job.run("consume").expect_prints(2, &["would now take a message's type from the field /type"]);
     for config in [format!("id = '/id'\ntype = '/type'\n{PLACED}"), skipping("/type"), skipping("/kind")] {
         job.configure(&config);
         job.start(&[]).stop();

@@ -149,10 +149,6 @@ impl<S: InboxStore + Clone> Parts<S> {
         // Before a declaration, which would already follow the defaults.
         self.retry(|| self.refuse_unstated_choices(&*brokers.current)).await?;
         self.retry(|| self.refuse_undeliverable_routes(brokers.current.product())).await?;
-        // During a move, the relay waits for those on the previous broker.
-        if let Some(relay) = self.relay.as_ref().filter(|_| brokers.previous.is_none()) {
-            self.retry(|| relay.check_other_relays(&*brokers.current, &self.topic_prefix).err_into()).await?;
-        }
         let broker_move = self.declare(&brokers).await?;
         Ok((brokers, broker_move))
     }
@@ -185,6 +181,10 @@ impl<S: InboxStore + Clone> Parts<S> {
             || BrokerMove::plan(&self.store, &brokers.current, brokers.previous.clone(), &subscriptions);
         let broker_move = self.retry(|| plan().map_err(ServiceError::Deployment)).await?;
         if !subscriptions.is_empty() {
+            // During a move, the relay waits for those on the previous broker.
+            if let Some(relay) = self.relay.as_ref().filter(|_| brokers.previous.is_none()) {
+                self.retry(|| relay.check_other_relays(broker, &self.topic_prefix).err_into()).await?;
+            }
             let record = || announce(&self.store, broker, &subscriptions);
             self.retry(|| record().map_err(ServiceError::Deployment)).await?;
         }

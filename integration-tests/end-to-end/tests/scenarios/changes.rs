@@ -240,7 +240,7 @@ async fn rebuild_is_refused_for_a_lease_handler_and_a_topic_without_its_first_me
     instance.stop().await;
 
     let leased = |store| Consumer::leased(store, LeaseRouter::new().event(call));
-    let payments = shop.orders("payments").start_at_new_messages();
+    let payments = shop.orders("payments").confirm_new_consumer().start_at_new_messages();
     Instance::start(shop.service().consumer_with(payments, leased)).await.stop().await;
     shop.expect_refused_rebuild("payments", "lease handler").await;
     shop.database.drop_schema().await;
