@@ -7,6 +7,7 @@ mod site;
 
 use std::collections::BTreeSet;
 
+use rustix::process::Signal;
 use test_servers::services::kafka::Node;
 
 use self::site::{STORED, Site};
@@ -144,11 +145,12 @@ fn last_relay_leaves(site: &mut Site) {
     site.fires("no_relay", "no relay is running").follow_runbook().clears();
 }
 
+/// The second relay is refused while the first sends heartbeats, so it starts while the first is frozen.
 fn relay_on_another_broker(site: &mut Site) {
     site.run("migrate").expect(0);
-    site.relay().broker = "sqlqueue:other.db".to_owned();
-    site.relay().fires("relays_disagree", "other.db").follow_runbook();
-    site.until_all_logged("so each gets only some of the events");
+    site.relay().signal_oldest(Signal::STOP).broker = "sqlqueue:other.db".to_owned();
+    site.relay().signal_oldest(Signal::CONT).fires("relays_disagree", "other.db").follow_runbook();
+    site.until_all_logged("so each would get only some of the events");
     site.stop_oldest().clears();
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use rustix::process::Signal;
 use serde_json::json;
 
 use super::rules::{Scrape, firing, runbook, scrape};
@@ -56,6 +57,11 @@ impl Site {
         let table = if arguments[0] == "relay" { "outbox_relays" } else { "inbox_instances" };
         self.until_rows(&format!("{table} WHERE started_at > '{now}' LIMIT 1"), 1);
         self.targets.push((process.address(), Some(process)));
+        self
+    }
+
+    pub(super) fn signal_oldest(&mut self, signal: Signal) -> &mut Self {
+        self.targets[0].1.as_ref().unwrap().signal(signal);
         self
     }
 
