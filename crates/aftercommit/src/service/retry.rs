@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::driver::{backoff, chain, inert};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::{ServiceError, ServiceHandle};
 
@@ -47,6 +48,19 @@ impl Retry {
     where
         F: Future<Output = Result<T, ServiceError>>,
     {
+        self.run_until(&handle.stop, handle, step).await
+    }
+
+    /// Like [`run`](Self::run), with `stop` in place of the shutdown.
+    pub(super) async fn run_until<T, F>(
+        self,
+        stop: &CancellationToken,
+        handle: &ServiceHandle,
+        step: impl Fn() -> F,
+    ) -> Result<T, Halt>
+    where
+        F: Future<Output = Result<T, ServiceError>>,
+    {
         let mut failures = 0_u32;
         loop {
             let error = match step().await {
@@ -64,7 +78,7 @@ impl Retry {
             tracing::warn!("waiting for a server: {}", inert(&reason));
             handle.state().start_error = Some(reason);
             let delay = backoff::delay(failures, FIRST_DELAY, MAX_DELAY).min(remaining);
-            handle.stop.run_until_cancelled(sleep(delay)).await.ok_or(Halt::Shutdown)?;
+            stop.run_until_cancelled(sleep(delay)).await.ok_or(Halt::Shutdown)?;
             failures = failures.saturating_add(1);
         }
     }

@@ -10,6 +10,7 @@ use aftercommit_inbox::driver::deployment::{announce, announce_types, declare};
 use aftercommit_inbox::{Consumer, InboxStore, Retention, Running};
 use aftercommit_outbox::RelayError;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
+use tokio_util::sync::CancellationToken;
 
 use super::defaults::{adapt_topic, has_routes, log_guarantees, refuse_shared_sources};
 use super::deliverable::{Handler, Wiring};
@@ -284,33 +285,49 @@ impl<S: InboxStore + Clone> Parts<S> {
         self.retry(|| read().map_err(ServiceError::starting(subscription))).await
     }
 
+    /// After a failure, the starts in progress finish, because a dropped one would leave its heartbeat behind.
     async fn start_consumers(
         &self,
         consumers: Vec<Prepared<'_, S>>,
         broker: &Arc<dyn Broker>,
         started: &mut Started,
     ) -> Result<(), Halt> {
-        let starts: Vec<_> = consumers.iter().map(|prepared| self.start_consumer(prepared, broker)).collect();
+        let stop = self.handle.stop.child_token();
+        let starts: Vec<_> =
+            consumers.iter().map(|prepared| self.start_consumer(prepared, broker, &stop)).collect();
         let mut starts = stream::iter(starts).buffer_unordered(self.concurrent_starts);
+        let mut first_halt = None;
         while let Some(next) = starts.next().await {
-            let mut all = next?;
+            let mut all = match next {
+                Ok(running) => running,
+                Err(halt) => {
+                    first_halt.get_or_insert(halt);
+                    stop.cancel();
+                    continue;
+                }
+            };
             if let Some(earlier) = started.consumers.take() {
                 all = earlier.join(all);
             }
             self.handle.state().consumers = Some(StartedConsumers::of(&all));
             started.consumers = Some(all);
         }
-        Ok(())
+        first_halt.map_or(Ok(()), Err)
     }
 
     async fn start_consumer(
         &self,
         prepared: &Prepared<'_, S>,
         broker: &Arc<dyn Broker>,
+        stop: &CancellationToken,
     ) -> Result<Running, Halt> {
+        if stop.is_cancelled() {
+            return Err(Halt::Shutdown);
+        }
         let Prepared { member, consumer, subscriptions } = prepared;
         let start = || consumer.clone().start_all(Arc::clone(broker), subscriptions.clone());
-        let running = self.retry(|| start().map_err(ServiceError::starting(&subscriptions[0]))).await?;
+        let step = || start().map_err(ServiceError::starting(&subscriptions[0]));
+        let running = self.retry.run_until(stop, &self.handle, step).await?;
         for subscription in subscriptions.iter().filter(|subscription| !subscription.is_draining) {
             log_guarantees(subscription, consumer);
         }

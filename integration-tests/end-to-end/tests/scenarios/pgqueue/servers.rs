@@ -41,7 +41,10 @@ async fn order_holds_across_a_synchronous_failover() {
     shop.expect_progress().await;
     block_in_place(|| primary.kill().and_then(|()| standby.sql("SELECT pg_promote()"))).unwrap();
     shop.expect_progress().await;
+    // The promoted server is neither another database nor another broker, so a start needs no confirmation.
+    let later = Instance::start(shop.service(&format!("{}&visibility=5", shop.url)).await).await;
     shop.expect_each_event_once_in_order().await;
+    later.stop().await;
     for instance in instances {
         instance.stop().await;
     }
