@@ -73,7 +73,8 @@ fn dropped_topic_is_reported_and_retired_alone_also_after_an_interruption() {
     let consumer = job.start(&[]);
     job.until_rows("inbox_sources", 2);
     consumer.stop();
-    job.configure(&format!("source = [{orders}]\n{ROUTE}"));
+    // A pruning round before the retirement would add a finding, which stays until the next round.
+    job.configure(&format!("prune = false\nsource = [{orders}]\n{ROUTE}"));
     let mut consumer = job.start(&[]);
     job.until_rows("inbox_instances", 1);
     consumer.until("the finding", |_| job.run("status").out.contains("its instances read only s"));
