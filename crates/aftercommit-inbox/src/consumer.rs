@@ -234,7 +234,8 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// Keeps the backlog through an outage of what the handler calls. This is the default.
+    /// Keeps the backlog through an outage of what the handler calls. This is the default. After
+    /// [`circuit_breaker_if`](Self::circuit_breaker_if), it extends the breaker to all transient failures again.
     ///
     /// A transient failure then spends an attempt only if another message of the source has succeeded, on any instance, since this
     /// one first failed or last spent one. Otherwise it is retried within 5 s. Five such failures in a row open the breaker: the

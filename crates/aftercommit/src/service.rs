@@ -55,7 +55,7 @@ pub struct Service<S: InboxStore> {
     pub(crate) shutdown_triggers: Vec<BoxFuture<'static, ()>>,
     server_shutdown_timeout: Duration,
     #[cfg(feature = "endpoints")]
-    pub(crate) address: Option<String>,
+    pub(crate) addresses: Vec<String>,
 }
 
 /// What a service starts, and how.
@@ -156,7 +156,7 @@ impl<S: InboxStore + Clone> Service<S> {
             shutdown_triggers: Vec::new(),
             server_shutdown_timeout: Duration::from_secs(30),
             #[cfg(feature = "endpoints")]
-            address: None,
+            addresses: Vec::new(),
         }
     }
 
@@ -268,10 +268,11 @@ impl<S: InboxStore + Clone> Service<S> {
         Ok(Endpoints::of_service(self.handle())?.router())
     }
 
-    /// Serves the [endpoints](Self::endpoints) on their own address, such as `127.0.0.1:9464`, without authentication.
+    /// Serves the [endpoints](Self::endpoints) on their own address, such as `127.0.0.1:9464`, without authentication. Each call adds
+    /// an address.
     #[cfg(feature = "endpoints")]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.address = Some(address.into());
+        self.addresses.push(address.into());
         self
     }
 }

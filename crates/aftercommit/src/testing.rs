@@ -91,7 +91,7 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
         let mut service =
             service.failures_in_database(true).topic_prefix("").shutdown_on(std::future::pending());
         #[cfg(feature = "endpoints")]
-        service.address.take();
+        service.addresses.clear();
         let handle = service.handle();
         let parts = &mut service.parts;
         let reports = watch::Sender::<Vec<_>>::default();

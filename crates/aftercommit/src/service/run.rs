@@ -71,7 +71,7 @@ impl<S: InboxStore + Clone> Service<S> {
         let run = async {
             parts.resolve()?;
             #[cfg(feature = "endpoints")]
-            let _endpoints = listen(self.address, &parts.handle).await?;
+            let _endpoints = listen(self.addresses, &parts.handle).await?;
             if let Err(halt) = parts.migrate().await {
                 return halt.into_result();
             }
@@ -163,13 +163,16 @@ impl<S: InboxStore + Clone> Parts<S> {
 /// Serves the endpoints until the result is dropped.
 #[cfg(feature = "endpoints")]
 async fn listen(
-    address: Option<String>,
+    addresses: Vec<String>,
     handle: &super::ServiceHandle,
-) -> Result<Option<impl Send + use<>>, ServiceError> {
-    let Some(address) = address else { return Ok(None) };
-    let failed = |error| ServiceError::Listen(address.clone(), error);
-    let endpoints =
-        crate::endpoints::Endpoints::of_service(handle.clone()).map_err(|error| failed(error.into()))?;
-    let listener = tokio::net::TcpListener::bind(&address).await.map_err(|error| failed(error.into()))?;
-    Ok(Some(tokio_util::task::AbortOnDropHandle::new(tokio::spawn(endpoints.serve(listener)))))
+) -> Result<Vec<impl Send + use<>>, ServiceError> {
+    let mut servers = Vec::new();
+    for address in addresses {
+        let failed = |error| ServiceError::Listen(address.clone(), error);
+        let endpoints =
+            crate::endpoints::Endpoints::of_service(handle.clone()).map_err(|error| failed(error.into()))?;
+        let listener = tokio::net::TcpListener::bind(&address).await.map_err(|error| failed(error.into()))?;
+        servers.push(tokio_util::task::AbortOnDropHandle::new(tokio::spawn(endpoints.serve(listener))));
+    }
+    Ok(servers)
 }

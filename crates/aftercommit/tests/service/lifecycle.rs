@@ -63,6 +63,8 @@ async fn endpoints_have_their_own_address_until_the_shutdown() {
     let address = taken.local_addr().unwrap();
     let service = || it.service().relay().listen(address.to_string());
     assert!(matches!(service().run().await, Err(ServiceError::Listen(..))));
+    let with_second_address = service().listen("127.0.0.1:0").shutdown_on(async {});
+    assert!(matches!(with_second_address.run().await, Err(ServiceError::Listen(..))));
     drop(taken);
     while_running(service(), async { assert_eq!(probe(address).await, "200 200 200") }).await;
     eventually(async || TcpStream::connect(address).await.is_err(), true).await;
