@@ -72,6 +72,8 @@ pub struct RetiredSource {
     pub stored_messages: u64,
     /// The pending, failed and scheduled events that no other source of the consumer would receive. They stay in the outbox.
     pub unpublished_events: u64,
+    /// The events that were published while the source was missing, and that the relays would republish once it is back.
+    pub missed_events: u64,
     subscription: Subscription,
     records: SourceRecords,
     /// Whether the consumer has a source of this name on another broker, which keeps what is stored under the name.
@@ -88,6 +90,7 @@ impl RetiredSource {
             (self.dead_letters, "dead letter", " at the broker"),
             (Some(self.stored_messages), "stored message", " in the database"),
             (Some(self.unpublished_events), "unpublished event", " in the outbox"),
+            (Some(self.missed_events), "missed event", " that would be republished"),
         ];
         let describe = |(count, noun, place): (Option<u64>, &str, &str)| match count {
             Some(0) => None,

@@ -61,6 +61,36 @@ pub trait Broker: Send + Sync {
         Err(ConfigError::Invalid { what: "the list of bindings", reason }.into())
     }
 
+    /// Whether the exchange that a binding [names](Binding::from) is known to be missing, and with it every binding to it. A broker
+    /// whose [`check`](Self::check) always shows a missing binding can keep the default, `false`.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn lacks_exchange(&self, exchange: &str) -> Result<bool, BrokerError> {
+        let _ = exchange;
+        Ok(false)
+    }
+
+    /// Adds one binding of an existing source again, in case it was deleted with its exchange. A broker whose [`check`](Self::check)
+    /// always shows a missing binding can keep the default, which does nothing.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable or denies access, or if the source or the exchange is missing.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the binding may still be missing; another call adds it.
+    async fn restore_binding(
+        &self,
+        subscription: &Subscription,
+        binding: &Binding,
+    ) -> Result<(), BrokerError> {
+        let _ = (subscription, binding);
+        Ok(())
+    }
+
     /// Deletes what the broker keeps for this subscription alone, with its messages: a queue and its bindings, or the consumer's
     /// position in a topic, and its retry tiers and dead letters. The topic or exchange stays, and so do the consumer's other
     /// subscriptions. It succeeds if they are already missing. The default refuses.

@@ -107,6 +107,18 @@ impl<W: BrokerWrapper> Broker for W {
         self.inner().unbind(subscription, binding).await
     }
 
+    async fn lacks_exchange(&self, exchange: &str) -> Result<bool, BrokerError> {
+        self.inner().lacks_exchange(exchange).await
+    }
+
+    async fn restore_binding(
+        &self,
+        subscription: &Subscription,
+        binding: &Binding,
+    ) -> Result<(), BrokerError> {
+        self.inner().restore_binding(subscription, binding).await
+    }
+
     async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         self.inner().retire(subscription).await
     }

@@ -17,6 +17,7 @@ pub(crate) mod record;
 mod replaced_source;
 mod replacement;
 pub(crate) mod start;
+mod unbound_consumers;
 pub(crate) mod wiring;
 
 pub(crate) use announce::has_inbox;

@@ -91,6 +91,18 @@ impl Broker for RabbitMq {
         topology::unbind(&self.config, &subscription.source, binding).await
     }
 
+    async fn lacks_exchange(&self, exchange: &str) -> Result<bool, BrokerError> {
+        topology::lacks_exchange(&self.config, exchange).await
+    }
+
+    async fn restore_binding(
+        &self,
+        subscription: &Subscription,
+        binding: &Binding,
+    ) -> Result<(), BrokerError> {
+        topology::restore_binding(&self.config, &subscription.source, binding).await
+    }
+
     async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         topology::retire(&self.config, subscription).await
     }

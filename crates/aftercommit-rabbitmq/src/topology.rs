@@ -23,7 +23,7 @@ use lapin::{Channel, Queue};
 use crate::message::{Unsendable, short};
 
 pub(crate) use check::check;
-pub(crate) use declare::declare;
+pub(crate) use declare::{declare, lacks_exchange, restore_binding};
 pub(crate) use delivery_limit::DeliveryLimit;
 pub(crate) use depth::{has_readers, ready, state};
 pub(crate) use order::OrderMode;

@@ -217,6 +217,14 @@ impl ConsumerControl for ControlTables {
         outbox_backlog::by_destination(&*self.0).await
     }
 
+    async fn missed_events(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+    ) -> Result<Vec<UnpublishedEvents>, StoreError> {
+        outbox_backlog::missed_by(&*self.0, consumer, source).await
+    }
+
     async fn record_losses(
         &self,
         consumer: &ConsumerName,

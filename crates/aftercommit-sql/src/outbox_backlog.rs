@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::driver::{chain, inert};
-use aftercommit_core::{Destination, Fault, StoreError};
+use aftercommit_core::{ConsumerName, Destination, Fault, StoreError};
 use aftercommit_inbox::driver::control::facts::{EventBacklog, UnpublishedEvents};
 use aftercommit_outbox::driver::Backlog;
 
@@ -63,9 +63,29 @@ pub(crate) async fn by_destination(db: &dyn Database) -> Result<Vec<UnpublishedE
          SELECT destination, routing_key FROM {events} WHERE outcome IS NULL \
          UNION ALL SELECT destination, routing_key FROM {events} WHERE outcome = 'failed' \
          UNION ALL SELECT destination, routing_key FROM {scheduled}) AS unpublished GROUP BY 1, 2";
-    let decode = |row: &Row| {
-        let destination = Destination::new(row.string(0)).with_routing_key(row.string(1));
-        UnpublishedEvents::new(destination, row.count(2))
-    };
-    Ok(db.select("counting the events of each destination", sql).await?.iter().map(decode).collect())
+    Ok(db.select("counting the events of each destination", sql).await?.iter().map(of_destination).collect())
+}
+
+pub(crate) async fn missed_by(
+    db: &dyn Database,
+    consumer: &ConsumerName,
+    source: &str,
+) -> Result<Vec<UnpublishedEvents>, StoreError> {
+    let [consumer, source] = [consumer.as_str(), source].map(db.dialect().text);
+    let sql = format!(
+        "SELECT destination, routing_key, count(*) FROM {{events}} WHERE published_at >= (\
+         SELECT verified_at FROM {{routes}} WHERE consumer_name = {consumer} AND source = {source} AND missing_at IS NOT NULL) \
+         GROUP BY 1, 2"
+    );
+    Ok(db
+        .select("counting the events that a consumer has missed", &sql)
+        .await?
+        .iter()
+        .map(of_destination)
+        .collect())
+}
+
+fn of_destination(row: &Row) -> UnpublishedEvents {
+    let destination = Destination::new(row.string(0)).with_routing_key(row.string(1));
+    UnpublishedEvents::new(destination, row.count(2))
 }

@@ -149,6 +149,10 @@ impl ConsumerControl for Tables {
         Ok(Vec::new())
     }
 
+    async fn missed_events(&self, _: &ConsumerName, _: &str) -> Result<Vec<UnpublishedEvents>, StoreError> {
+        Ok(Vec::new())
+    }
+
     async fn record_losses(
         &self,
         consumer: &ConsumerName,

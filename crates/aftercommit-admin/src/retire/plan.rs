@@ -51,6 +51,7 @@ pub(super) async fn of(
         let is_own =
             |(name, source, _): &&(String, String, u64)| name == consumer && *source == record.source;
         let own_stored = stored.iter().find(is_own).filter(|_| !is_name_in_use);
+        let missed = admin.control.missed_events(&retire.consumer, &record.source).await?;
         unread_topics.extend(selection::topics(record)?);
         sources.push(RetiredSource {
             source: record.source.clone(),
@@ -59,7 +60,12 @@ pub(super) async fn of(
             retries: messages.retries,
             dead_letters: messages.dead_letters,
             stored_messages: own_stored.map_or(0, |(.., count)| *count),
-            unpublished_events: if is_deleted { outbox.count_only_for(&subscription) } else { 0 },
+            unpublished_events: if is_deleted {
+                outbox.count_only_for(&subscription, &outbox.events)
+            } else {
+                0
+            },
+            missed_events: if is_deleted { outbox.count_only_for(&subscription, &missed) } else { 0 },
             subscription,
             records,
             is_name_in_use,
@@ -138,7 +144,7 @@ impl<'a> Outbox<'a> {
         })
     }
 
-    fn count_only_for(&self, subscription: &Subscription) -> u64 {
+    fn count_only_for(&self, subscription: &Subscription, events: &[UnpublishedEvents]) -> u64 {
         let is_lost = |UnpublishedEvents { destination, .. }: &&UnpublishedEvents| {
             let is_lost_with = |prefix: &str| {
                 let destination = destination.clone().with_topic_prefix(prefix);
@@ -152,6 +158,6 @@ impl<'a> Outbox<'a> {
             }
             relays.any(|relay| relay.broker.kind == self.broker && is_lost_with(&relay.topic_prefix))
         };
-        self.events.iter().filter(is_lost).map(|it| it.events).sum()
+        events.iter().filter(is_lost).map(|it| it.events).sum()
     }
 }

@@ -81,6 +81,11 @@ fn show(retirement: &Retirement) {
         } else {
             output::out(format!("{name}: these would be lost:\n  {}", losses.join("\n  ")));
         }
+        if source.backlog.is_none() {
+            output::out(format!(
+                "{name}: the broker does not report its backlog, which may be empty; RabbitMQ needs `management` in its URL for that"
+            ));
+        }
         if !source.shared_with.is_empty() {
             let others = source.shared_with.join(", ");
             output::out(format!("{name}: the queue stays at the broker for {}", inert(&others)));
@@ -104,6 +109,7 @@ fn source_object(source: &RetiredSource) -> Value {
         "deadLetters": source.dead_letters,
         "storedMessages": source.stored_messages,
         "unpublishedEvents": source.unpublished_events,
+        "missedEvents": source.missed_events,
     })
 }
 

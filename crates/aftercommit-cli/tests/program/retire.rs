@@ -93,6 +93,20 @@ fn dropped_topic_is_reported_and_retired_alone_also_after_an_interruption() {
 }
 
 #[test]
+fn events_that_a_missing_queue_would_get_again_count_as_lost() {
+    let job = Job::new(None, SCHEMA, &format!("bindings = ['orders/#']\n{ROUTE}"));
+    job.start(&[]).stop();
+    job.rows(
+        "INSERT INTO outbox_routes VALUES ('c', 's', '2020-01-02T00:00:00.000Z', NULL, 1); \
+         INSERT INTO outbox_events (destination, status, published_at) VALUES ('orders', 'published', '2020-01-01T00:00:00.000Z'), \
+         ('orders', 'published', '2020-01-03T00:00:00.000Z'), ('other', 'published', '2020-01-03T00:00:00.000Z')",
+    );
+    job.run("consumer retire --dry-run").expect_prints(0, &["no message would be lost"]);
+    job.rows("UPDATE outbox_routes SET missing_at = verified_at");
+    job.run("consumer retire").expect_prints(3, &["1 missed event that would be republished"]);
+}
+
+#[test]
 fn queue_that_another_consumer_reads_is_kept() {
     let job = Job::new(None, SCHEMA, ROUTE);
     let consumer = job.start(&[]);

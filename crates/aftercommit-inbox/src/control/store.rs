@@ -67,6 +67,13 @@ pub trait ConsumerControl: Send + Sync {
     /// Counts the unpublished events of each destination, including failed and scheduled ones. It reads each of them.
     async fn unpublished_events(&self) -> Result<Vec<UnpublishedEvents>, StoreError>;
 
+    /// Counts the published events of each destination that the relays would republish, because they have found this source missing.
+    async fn missed_events(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+    ) -> Result<Vec<UnpublishedEvents>, StoreError>;
+
     /// Records losses durably. One that differs from a recorded one only in its last offset extends it.
     ///
     /// For the loss [of a whole source](Loss::of_source), it first marks the subscription's route as missing, if a relay of this

@@ -8,6 +8,8 @@ use aftercommit_core::driver::source::LossRecorder as _;
 use aftercommit_core::{Broker, BrokerError, SourceState, StoreError, Subscription};
 use tokio::time::{Instant, sleep};
 
+use super::Deployment;
+use super::unbound_consumers::UnboundConsumers;
 use crate::ConsumerError;
 use crate::consumer::losses::Recorder;
 use crate::control::{ConsumerControl, Instance};
@@ -20,6 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// [Declares](Broker::declare) a subscription. If its consumer has run on a source that is now missing, it first records a possible
 /// loss, which also makes the relays of this database republish what the consumer may have missed. It waits up to 20 s for those to pause.
+///
+/// If it creates an exchange that other recorded consumers were bound to, it records that possible loss too, and binds them again.
 ///
 /// `aftercommit::Service` calls it at startup. See also [`Consumer::declare_when_missing`](crate::Consumer::declare_when_missing).
 ///
@@ -34,13 +38,20 @@ pub async fn declare<S: InboxStore>(
     subscription: &Subscription,
 ) -> Result<(), ConsumerError> {
     let control = store.consumer_control();
-    if has_run(&*control, broker, subscription).await? && is_missing(broker, subscription).await? {
+    let records = control.deployments().await?;
+    let unbound = UnboundConsumers::find(&records, broker, subscription).await?;
+    unbound.record_losses(&control).await;
+    let is_lost = has_run(&records, broker, subscription) && is_missing(broker, subscription).await?;
+    if is_lost {
         Recorder::new(Arc::clone(&control), broker, subscription).record(&[Loss::of_source()]).await;
-        if !subscription.bindings.is_empty() {
-            return declare_while_relays_pause(&*control, broker, subscription).await;
-        }
     }
-    Ok(broker.declare(subscription).await?)
+    if is_lost && !subscription.bindings.is_empty() {
+        declare_while_relays_pause(&*control, broker, subscription).await?;
+    } else {
+        broker.declare(subscription).await?;
+    }
+    unbound.restore().await;
+    Ok(())
 }
 
 /// A relay keeps publishing while a stopped consumer's queue is missing, and its new events would precede the ones that it republishes.
@@ -91,14 +102,9 @@ async fn has_publishing_relay(
         .any(|it| !it.broker.differs_from(&identity)))
 }
 
-async fn has_run(
-    control: &dyn ConsumerControl,
-    broker: &dyn Broker,
-    subscription: &Subscription,
-) -> Result<bool, StoreError> {
-    let records = control.deployments().await?;
+fn has_run(records: &[Deployment], broker: &dyn Broker, subscription: &Subscription) -> bool {
     let mut own = records.iter().filter(|record| record.is_of(subscription, broker.product()));
-    Ok(own.any(|record| record.has_run() && !record.precedes(subscription, &broker.identity())))
+    own.any(|record| record.has_run() && !record.precedes(subscription, &broker.identity()))
 }
 
 async fn is_missing(broker: &dyn Broker, subscription: &Subscription) -> Result<bool, BrokerError> {

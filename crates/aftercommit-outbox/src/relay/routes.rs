@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use self::history::{History, Snapshot};
-use self::requirement::{Found, Requirement, inspect, is_served, route_of};
+use self::requirement::{Found, Requirement, inspect, is_served, restore_bindings, route_of};
 use crate::error::RelayError;
 use crate::lane::scan::RescanSignal;
 use crate::metrics::Metrics;
@@ -270,7 +270,14 @@ impl RouteCheck {
         }
     }
 
-    async fn conclude(&mut self, index: usize, snapshot: Result<Snapshot, StoreError>, found: Found) {
+    async fn conclude(&mut self, index: usize, snapshot: Result<Snapshot, StoreError>, mut found: Found) {
+        let route = &self.routes[index];
+        let is_back = matches!(found, Found::Present) && route.has_gap();
+        if is_back && route.requirement != Requirement::Stated {
+            let restoring = restore_bindings(&*self.broker, &route.consumer, CHECK_TIMEOUT);
+            let Some(restored) = self.stop.run_until_cancelled(restoring).await else { return };
+            found = restored;
+        }
         match found {
             Found::Missing(_) if self.is_retired(index).await => {}
             Found::Missing(missing) => {

@@ -49,6 +49,30 @@ async fn declare_all(
     Ok(())
 }
 
+/// An exchange that this user may not look up counts as present. Cancel safe.
+pub(crate) async fn lacks_exchange(config: &Config, exchange: &str) -> Result<bool, BrokerError> {
+    let name = name(exchange, "an exchange's name")?;
+    let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
+    let client = Client::open(config, "lookup").await?;
+    let look_up = async |channel: &Channel| {
+        channel.exchange_declare(name, ExchangeKind::Topic, passive, FieldTable::default()).await
+    };
+    let found = client.on_channel(config, look_up).await;
+    client.close(None).await;
+    Ok(found?.is_err_and(|error| reply_code(&error) == Some(code::NOT_FOUND)))
+}
+
+pub(crate) async fn restore_binding(
+    config: &Config,
+    queue: &str,
+    binding: &Binding,
+) -> Result<(), BrokerError> {
+    let client = Client::open(config, "topology").await?;
+    let bound = bind(config, &client, queue, binding).await;
+    client.close(None).await;
+    bound
+}
+
 /// Creates the dead-letter queue and the retry tiers.
 async fn failure_queues(
     config: &Arc<Config>,

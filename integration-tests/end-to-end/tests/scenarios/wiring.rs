@@ -157,6 +157,57 @@ async fn topic_is_replaced_only_once_it_has_no_backlog_or_scheduled_event(shop: 
     Instance::start(renamed()).await.stop().await;
 }
 
+/// Without the management API, RabbitMQ does not show that a recreated exchange lacks a binding.
+mod deleted_exchange {
+    use serde_json::json;
+    use test_servers::services::rabbitmq::{Operator, management_url};
+
+    use super::*;
+
+    async fn shop_with_a_running_consumer() -> (Shop, Instance, Operator, String) {
+        let shop = Shop::new(Some(Product::RabbitMq)).await;
+        let router = Router::new().on_type("placed", raw_fn(record));
+        let consumer = Instance::start(bare(&shop).consumer(shop.subscription(""), router)).await;
+        let operator = Operator::at(&management_url().unwrap());
+        let exchange = format!("exchanges/%2f/{}", shop.topic);
+        (shop, consumer, operator, exchange)
+    }
+
+    fn bare(shop: &Shop) -> Service<PgInbox> {
+        Service::new(shop.database.inbox(), &shop.url).shutdown_on(std::future::pending())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn start_that_recreates_it_binds_the_other_consumers() {
+        let (shop, consumer, operator, exchange) = shop_with_a_running_consumer().await;
+        operator.delete(&exchange).unwrap();
+        let audit = Subscription::topic("audit", &shop.topic).unwrap().confirm_new_consumer();
+        Instance::start(bare(&shop).consumer(audit, Router::new().ignore_others())).await.stop().await;
+        // It has never checked a route, so it knows of no gap.
+        let relay = Instance::start(bare(&shop).relay()).await;
+        shop.append("placed", 0..8).await;
+        shop.expect(0..8).await;
+        assert_eq!(shop.database.number("SELECT count(*) FROM inbox_losses").await, 1);
+        tokio::join!(consumer.stop(), relay.stop());
+        shop.database.drop_schema().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn relay_binds_the_consumers_once_an_operator_has_recreated_it() {
+        let (shop, consumer, operator, exchange) = shop_with_a_running_consumer().await;
+        let relay = bare(&shop).relay_with(|relay| relay.check_every(Duration::from_secs(1)));
+        let relay = Instance::start(relay).await;
+        operator.delete(&exchange).unwrap();
+        let gaps = "SELECT count(*) FROM outbox_routes WHERE missing_at IS NOT NULL";
+        until_eq("a recorded gap", TIMEOUT, || shop.database.number(gaps), 1).await;
+        shop.append("placed", 0..8).await;
+        operator.put(&exchange, &json!({"type": "topic", "durable": true})).unwrap();
+        shop.expect(0..8).await;
+        tokio::join!(consumer.stop(), relay.stop());
+        shop.database.drop_schema().await;
+    }
+}
+
 test_support::test_modules!(#[tokio::test(flavor = "multi_thread")] [
     rolling_deploy_and_rollback_lose_no_event_of_a_new_type,
     second_database_starts_only_once_the_first_has_no_instance,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::driver::target::RelayTarget;
+use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{Broker, BrokerError, Finding, Severity, SourceState, Subscription};
 
 use crate::routes::RecordedConsumer;
@@ -69,6 +70,27 @@ pub(super) async fn inspect(
     };
     let timed_out = |_| Ok(Found::Unchecked(format!("check timed out after {timeout:?}")));
     tokio::time::timeout(timeout, inspection).await.unwrap_or_else(timed_out)
+}
+
+/// Precedes the repair of a recorded route's gap. A recreated exchange has no bindings, which the broker may not show.
+pub(super) async fn restore_bindings(broker: &dyn Broker, route: &Subscription, timeout: Duration) -> Found {
+    let restore = async {
+        for binding in &route.bindings {
+            match broker.restore_binding(route, binding).await {
+                Ok(()) => {}
+                Err(error) if error.is_retryable() => return Found::Unchecked(chain(&error)),
+                // The relay's user need not have access to the consumers' sources.
+                Err(error) => tracing::warn!(
+                    consumer = route.consumer.as_str(),
+                    error = %inert(chain(&error)),
+                    "failed to make sure of a binding; if its exchange was recreated, restart that consumer and republish its events"
+                ),
+            }
+        }
+        Found::Present
+    };
+    let timed_out = |_| Found::Unchecked(format!("binding timed out after {timeout:?}"));
+    tokio::time::timeout(timeout, restore).await.unwrap_or_else(timed_out)
 }
 
 async fn inspect_stated(broker: &dyn Broker, route: &Subscription) -> Result<Found, BrokerError> {
