@@ -32,6 +32,7 @@ const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
     ("sequences", |it, _| it.is_sequenced),
     ("a new name", |it, _| it.is_renamed),
     ("a missing route", |it, _| !it.has_route),
+    ("a type left to another deployment", |it, _| it.leaves_new_type()),
     ("an unordered service", |it, _| it.is_service && it.order == Order::None),
     ("the default order", |it, _| it.order == Order::Keys && !it.states_order),
     ("the default order and ordered_keyless", |it, _| it.order == Order::KeysAndKeylessRetries),

@@ -45,6 +45,7 @@ const QUICK_SEEDS: &[u64] = &[
     176,
     26,
     8,
+    1027,
     815_202_387,
 ];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -33,6 +33,9 @@ const QUIET_EVERY: u64 = 7;
 /// One in this many publishes an event type that its first deployment has no route for.
 const NEW_TYPE_EVERY: u64 = 9;
 
+/// One in this many ignores other types and may roll that route back, if it runs a `Service`.
+const IGNORES_OTHERS_EVERY: u64 = 9;
+
 /// One in this many has its source deleted, if it runs a `Service`.
 const DELETION_EVERY: u64 = 5;
 
@@ -72,10 +75,11 @@ impl Scenario {
         }
         let has_new_type = seed % NEW_TYPE_EVERY == NEW_TYPE_EVERY / 2;
         settings.has_route = !has_new_type;
+        settings.ignores_others = settings.is_service && seed % IGNORES_OTHERS_EVERY == 1;
         settings.has_callee = seed.is_multiple_of(CALLEE_EVERY);
         let mut faults = faults::schedule(random, end, settings, is_quiet);
         let mut traffic = Traffic::choose(random, end, settings, distribution, &faults, is_quiet);
-        traffic.has_new_type = has_new_type;
+        traffic.has_new_type = has_new_type || settings.ignores_others;
         if settings.is_service && seed % DELETION_EVERY == DELETION_EVERY - 1 {
             faults.push(faults::deletion(end / 2, settings));
         }

@@ -32,7 +32,8 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 message.has_since_stored(Step::Provisional) && has_traffic_since(view, *number, failure.at)
             };
             Rule::AutoReplays.require(has_trigger, "it ran again without a reason")?;
-            Rule::AutoReplays.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
+            let is_in_order = view.may_be_set_aside(*number) || !is_overtaken(view, *number);
+            Rule::AutoReplays.require(is_in_order, "it ran again although it was overtaken")
         }
         Step::Kept => {
             Rule::AutoReplays.require(!may_run(view, *number), "it was left to the operator without a reason")

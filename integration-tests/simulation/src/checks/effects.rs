@@ -18,6 +18,9 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
     match step {
         Step::Applied => Rule::OneEffect.require(!message.is_applied, "it was applied twice"),
         Step::Called(call) => {
+            let is_left = view.scenario.traffic.is_of_new_type(number)
+                && event.instance.is_some_and(|it| view.instances[it].settings.leaves_new_type());
+            Rule::NoLoss.require(!is_left, "an instance without its route took it as another type")?;
             Rule::Unchanged.require(call.is_intact, "the handler received a changed message")
         }
         Step::Acknowledged(_) if !message.is_applied && message.row.is_none() => {

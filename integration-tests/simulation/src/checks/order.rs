@@ -22,6 +22,9 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
 
 /// The weakest settings since the message was published decide.
 fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
+    if view.may_be_set_aside(number) {
+        return true;
+    }
     let message = &view.messages[number];
     !view.scenario.settings.is_sequenced
         && view.instances_since(message.published_at()).any(|instance| {

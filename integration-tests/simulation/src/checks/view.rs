@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_inbox::dead_letters::State;
 
-use super::{DEADLINE, RECOVERY_TIME};
+use super::{DATABASE_FAULTS, DEADLINE, RECOVERY_TIME};
 use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -75,6 +75,7 @@ pub(crate) struct InstanceView {
     pub(crate) number: usize,
     pub(crate) settings: Settings,
     pub(crate) launched_at: Duration,
+    started_at: Option<Duration>,
     pub(crate) steps: Steps,
     /// `None` until it has started.
     pub(crate) health: Option<Health>,
@@ -204,6 +205,21 @@ impl<'a> View<'a> {
         if is_keyless && order == Order::KeysAndKeylessRetries { Blocking::Retries } else { blocking }
     }
 
+    /// Whether it was left to another deployment, and no instance has certainly had its route all the time. It then blocks no key.
+    pub(crate) fn may_be_set_aside(&self, number: usize) -> bool {
+        let message = &self.messages[number];
+        let since = message.published_at().saturating_sub(RECOVERY_TIME);
+        let is_left = self.scenario.settings.ignores_others
+            && self.scenario.traffic.is_of_new_type(number)
+            && message.steps.has(|step| step == Step::DecodingFailed);
+        let keeps_route = |it: &InstanceView| {
+            it.settings.has_route
+                && it.started_at.is_some_and(|at| at < since)
+                && !self.had_on(it.number, &DATABASE_FAULTS, since)
+        };
+        is_left && !self.running().any(keeps_route)
+    }
+
     /// The earlier messages of its key that are not applied.
     pub(crate) fn predecessors(&self, number: usize) -> impl Iterator<Item = usize> {
         self.key(number).into_iter().flat_map(move |key| self.unapplied[key].range(..number).copied())
@@ -256,6 +272,7 @@ impl<'a> View<'a> {
                 number: self.instances.len(),
                 settings,
                 launched_at: at,
+                started_at: None,
                 steps: Steps::default(),
                 health: None,
                 not_ready_since: BTreeMap::new(),
@@ -269,6 +286,7 @@ impl<'a> View<'a> {
                 instance.not_ready_until.extend(instance.not_ready_since.keys().map(|part| (*part, at)));
                 let since = |part| instance.not_ready_since.get(part).copied().unwrap_or(at);
                 instance.not_ready_since = health.not_ready.iter().map(|part| (*part, since(part))).collect();
+                instance.started_at.get_or_insert(at);
                 instance.health = Some(health.clone());
             }
             (Kind::Stopping, Some(instance)) => instance.stopping_at = Some(at),

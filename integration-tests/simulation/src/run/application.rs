@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
+use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId, RouteSummary};
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::lease::NoResponse;
 use aftercommit_inbox::{
@@ -20,7 +20,7 @@ use super::recorder::Recorder;
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Mode, Order, RETENTION, Settings};
-use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, number_of};
+use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, USUAL_TYPE, number_of};
 
 const MAX_BATCH: usize = 10;
 const CALLEE_BACKOFF: Duration = Duration::from_millis(500);
@@ -78,6 +78,7 @@ pub(super) fn consumer(
         world: Arc::clone(world),
         process: Arc::clone(process),
         has_route: settings.has_route,
+        ignores_others: settings.ignores_others,
         callee,
     };
     let mut consumer = match settings.mode {
@@ -134,6 +135,7 @@ struct Billing {
     world: Arc<World>,
     process: Arc<Process>,
     has_route: bool,
+    ignores_others: bool,
     /// The pool of the program that a verified consumer calls.
     callee: Option<ModelStore>,
 }
@@ -166,7 +168,13 @@ impl Billing {
     }
 
     fn is_routed(&self, event_type: Option<&str>) -> bool {
-        self.has_route || event_type != Some(NEW_TYPE)
+        self.has_route || self.ignores_others || event_type != Some(NEW_TYPE)
+    }
+
+    fn summaries(&self) -> Option<Vec<RouteSummary>> {
+        let mut routes = vec![RouteSummary::new(Some(USUAL_TYPE), false), RouteSummary::new(None, true)];
+        routes.extend(self.has_route.then(|| RouteSummary::new(Some(NEW_TYPE), false)));
+        self.ignores_others.then_some(routes)
     }
 
     fn validate(&self, message: &Message) -> Result<(), Failure> {
@@ -290,6 +298,10 @@ impl Handler<ModelStore> for Billing {
         self.is_routed(event_type)
     }
 
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
+        self.summaries()
+    }
+
     async fn handle(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
         self.call(message, None, false).await?;
         self.write(db, message).await
@@ -304,6 +316,10 @@ impl BatchHandler<ModelStore> for Billing {
 
     fn has_route(&self, event_type: Option<&str>, _: Option<&str>) -> bool {
         self.is_routed(event_type)
+    }
+
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
+        self.summaries()
     }
 
     async fn handle(&self, db: &mut Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
@@ -326,6 +342,10 @@ impl LeaseHandler<ModelStore> for Billing {
 
     fn has_route(&self, event_type: Option<&str>, _: Option<&str>) -> bool {
         self.is_routed(event_type)
+    }
+
+    fn routes(&self) -> Option<Vec<RouteSummary>> {
+        self.summaries()
     }
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {

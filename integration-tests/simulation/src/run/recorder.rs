@@ -33,6 +33,8 @@ struct State {
     applied: BTreeSet<usize>,
     active: Vec<Fault>,
     reused_id: Option<usize>,
+    /// The instances that leave the new type to other deployments.
+    leaving: BTreeSet<usize>,
 }
 
 impl Recorder {
@@ -64,6 +66,7 @@ impl Recorder {
             other => other,
         };
         match kind {
+            Kind::Launched(settings) if settings.leaves_new_type() => state.leaving.extend(instance),
             Kind::FaultBegan(fault) => state.active.push(fault),
             Kind::FaultEnded(fault) => state.active.retain(|active| *active != fault),
             Kind::Message(number, Step::Applied) => state.applied.extend([number]),
@@ -79,6 +82,10 @@ impl Recorder {
 
     pub(super) fn is_active(&self, fault: Fault) -> bool {
         self.state.lock().active.contains(&fault)
+    }
+
+    pub(super) fn leaves_new_type(&self, instance: usize) -> bool {
+        self.state.lock().leaving.contains(&instance)
     }
 
     pub(super) fn idle_for(&self) -> Duration {

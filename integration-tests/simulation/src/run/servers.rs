@@ -39,7 +39,7 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) async fn start(scenario: &Scenario, recorder: &Arc<Recorder>) -> Result<Self, BoxError> {
+    pub(super) async fn start(scenario: &Arc<Scenario>, recorder: &Arc<Recorder>) -> Result<Self, BoxError> {
         let settings = memory::Settings {
             time: memory::Time::Real,
             delay: Delay::Held { longest: MAX_HELD },
@@ -62,7 +62,7 @@ impl Servers {
             loses_next_statement: Arc::default(),
         };
         servers.observe_broker(Arc::clone(recorder));
-        servers.observe_database(Arc::clone(recorder));
+        servers.observe_database(Arc::clone(scenario), Arc::clone(recorder));
         servers.intercept_statements(Arc::clone(recorder), scenario.latency);
         Ok(servers)
     }
@@ -130,7 +130,7 @@ impl Servers {
         });
     }
 
-    fn observe_database(&self, recorder: Arc<Recorder>) {
+    fn observe_database(&self, scenario: Arc<Scenario>, recorder: Arc<Recorder>) {
         let instances = Arc::clone(&self.database_clients);
         self.database.set_observer(move |client, change| {
             let instance = instances.lock().get(&client).copied();
@@ -149,9 +149,14 @@ impl Servers {
                 Change::LeaseAcquired { id, is_takeover } => (id, Step::LeaseAcquired { is_takeover }),
                 Change::Record { .. } => return,
             };
-            if let Ok(number) = id.parse() {
-                recorder.record(instance, Kind::Message(number, step));
+            let Ok(number) = id.parse() else { return };
+            // The consumer fails such a message without asking the handler, so only its attempt shows that.
+            let is_left = scenario.traffic.is_of_new_type(number)
+                && instance.is_some_and(|it| recorder.leaves_new_type(it));
+            if is_left && matches!(step, Step::AttemptSpent(_)) {
+                recorder.record(instance, Kind::Message(number, Step::DecodingFailed));
             }
+            recorder.record(instance, Kind::Message(number, step));
         });
     }
 

@@ -91,7 +91,7 @@ pub(super) fn schedule(
     mut settings: Settings,
     is_quiet: bool,
 ) -> Vec<Scheduled> {
-    let has_new_type = !settings.has_route;
+    let has_new_type = !settings.has_route || settings.ignores_others;
     let (kinds, mut faults) = (some_of(random, Fault::ALL), Vec::<Scheduled>::new());
     let mut at = seconds(random, 60..300);
     while at < end {

@@ -75,6 +75,8 @@ pub(crate) struct Settings {
     pub(crate) is_renamed: bool,
     /// Whether the handler has a route for the [new event type](super::traffic::NEW_TYPE).
     pub(crate) has_route: bool,
+    /// Whether the handler takes all types without a route. It must still leave the new type, which the first deployment has routed.
+    pub(crate) ignores_others: bool,
     /// Whether a lease handler's callee can write the inbox record.
     pub(crate) has_callee: bool,
     /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then the expected defaults.
@@ -102,6 +104,7 @@ impl Settings {
                 is_sequenced: random.random_bool(0.3),
                 is_renamed: false,
                 has_route: true,
+                ignores_others: false,
                 has_callee: false,
                 is_service: false,
             };
@@ -128,6 +131,7 @@ impl Settings {
             is_sequenced: false,
             is_renamed: false,
             has_route: true,
+            ignores_others: false,
             has_callee: false,
             is_service: true,
         }
@@ -136,6 +140,10 @@ impl Settings {
     /// That needs failures in the database, so a deployment that moves them also changes this.
     pub(crate) fn is_verified(self) -> bool {
         self.has_callee && self.mode == Mode::Leased && self.storage == Storage::Database
+    }
+
+    pub(crate) const fn leaves_new_type(self) -> bool {
+        self.ignores_others && !self.has_route
     }
 
     /// Returns the settings of a later deployment, which changes at most one.
@@ -223,6 +231,7 @@ impl std::fmt::Display for Settings {
             (self.is_sequenced, "sequenced"),
             (self.is_renamed, "renamed"),
             (!self.has_route, "no_route"),
+            (self.ignores_others, "ignores_others"),
         ];
         flags.iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, name)| write!(f, " {name}"))
     }

@@ -14,7 +14,7 @@ use super::{Random, pick, seconds, some_of, weighted};
 /// The delay that [`Behaviour::NamesDelay`] asks for. It needs several retry tiers and a wait in the client.
 pub(crate) const NAMED_DELAY: Duration = Duration::from_secs(350);
 
-const USUAL_TYPE: &str = "order.placed";
+pub(crate) const USUAL_TYPE: &str = "order.placed";
 
 /// The event type that only some deployments have a route for.
 pub(crate) const NEW_TYPE: &str = "order.refunded";
