@@ -16,9 +16,9 @@ mod settings;
 mod tier;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
-use lapin::options::QueueDeclareOptions;
+use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::types::{FieldTable, ShortString};
-use lapin::{Channel, Queue};
+use lapin::{Channel, ExchangeKind, Queue};
 
 use crate::message::{Unsendable, short};
 
@@ -74,4 +74,10 @@ pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {
 pub(crate) async fn declare_passive(channel: &Channel, queue: &ShortString) -> Result<Queue, lapin::Error> {
     let options = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     channel.queue_declare(queue.clone(), options, FieldTable::default()).await
+}
+
+/// Looks up an exchange of any type without changing it. An error closes the channel.
+pub(crate) async fn look_up_exchange(channel: &Channel, exchange: &ShortString) -> Result<(), lapin::Error> {
+    let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
+    channel.exchange_declare(exchange.clone(), ExchangeKind::Topic, options, FieldTable::default()).await
 }

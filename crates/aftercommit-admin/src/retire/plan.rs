@@ -51,7 +51,11 @@ pub(super) async fn of(
         let is_own =
             |(name, source, _): &&(String, String, u64)| name == consumer && *source == record.source;
         let own_stored = stored.iter().find(is_own).filter(|_| !is_name_in_use);
-        let missed = admin.control.missed_events(&retire.consumer, &record.source).await?;
+        let missed = if is_deleted {
+            admin.control.missed_events(&retire.consumer, &record.source).await?
+        } else {
+            Vec::new()
+        };
         unread_topics.extend(selection::topics(record)?);
         sources.push(RetiredSource {
             source: record.source.clone(),
@@ -65,7 +69,7 @@ pub(super) async fn of(
             } else {
                 0
             },
-            missed_events: if is_deleted { outbox.count_only_for(&subscription, &missed) } else { 0 },
+            missed_events: outbox.count_only_for(&subscription, &missed),
             subscription,
             records,
             is_name_in_use,

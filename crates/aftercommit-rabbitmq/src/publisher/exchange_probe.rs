@@ -7,13 +7,12 @@
 use std::sync::Arc;
 
 use aftercommit_core::BrokerError;
-use lapin::ExchangeKind;
-use lapin::options::ExchangeDeclareOptions;
-use lapin::types::{FieldTable, ShortString};
+use lapin::types::ShortString;
 use tokio::sync::Mutex;
 
 use crate::client::Client;
 use crate::config::Config;
+use crate::topology::look_up_exchange;
 
 pub(super) struct ExchangeProbe {
     config: Arc<Config>,
@@ -34,12 +33,7 @@ impl ExchangeProbe {
     /// The inner error is the broker's response to the passive declare.
     pub(super) async fn check(&self, exchange: ShortString) -> Result<Result<(), lapin::Error>, BrokerError> {
         let client = self.client().await?;
-        client
-            .on_channel(&self.config, async |channel| {
-                let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
-                channel.exchange_declare(exchange, ExchangeKind::Topic, options, FieldTable::default()).await
-            })
-            .await
+        client.on_channel(&self.config, async |channel| look_up_exchange(channel, &exchange).await).await
     }
 
     async fn client(&self) -> Result<Arc<Client>, BrokerError> {

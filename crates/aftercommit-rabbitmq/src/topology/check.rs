@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use aftercommit_core::driver::chain;
 use aftercommit_core::{BrokerError, Concern, Finding, Subscription};
-use lapin::ExchangeKind;
-use lapin::options::ExchangeDeclareOptions;
-use lapin::types::FieldTable;
 
 use super::findings::{Queue, overridable, without_policies};
 use super::tier::tiers;
-use super::{DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, inspect, name, order};
+use super::{
+    DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, inspect, look_up_exchange, name, order,
+};
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{PRODUCT, code, operation_failed, reason, reply_code};
@@ -131,10 +130,7 @@ async fn over_amqp(
     exchanges.dedup();
     for exchange in exchanges.into_iter().filter(|exchange| !exchange.is_empty()) {
         let name = name(exchange, "an exchange's name")?;
-        let options = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
-        let declared = client.on_channel(config, async |channel| {
-            channel.exchange_declare(name, ExchangeKind::Topic, options, FieldTable::default()).await
-        });
+        let declared = client.on_channel(config, async |channel| look_up_exchange(channel, &name).await);
         let place = format!("exchange {exchange}");
         findings.extend(missing(config, &place, "publishers fail and nothing arrives", declared.await?)?);
     }

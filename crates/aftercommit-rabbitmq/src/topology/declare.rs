@@ -10,7 +10,7 @@ use super::declaration::SINGLE_ACTIVE;
 use super::inspect::is_known_unbound;
 use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, return_route, tiers};
-use super::{check_settings, dead_letter_queue, declare_passive, name};
+use super::{check_settings, dead_letter_queue, declare_passive, look_up_exchange, name};
 use crate::client::Client;
 use crate::config::{Config, QueueType};
 use crate::error::{code, operation_failed, reply_code};
@@ -52,12 +52,8 @@ async fn declare_all(
 /// An exchange that this user may not look up counts as present. Cancel safe.
 pub(crate) async fn lacks_exchange(config: &Config, exchange: &str) -> Result<bool, BrokerError> {
     let name = name(exchange, "an exchange's name")?;
-    let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
     let client = Client::open(config, "lookup").await?;
-    let look_up = async |channel: &Channel| {
-        channel.exchange_declare(name, ExchangeKind::Topic, passive, FieldTable::default()).await
-    };
-    let found = client.on_channel(config, look_up).await;
+    let found = client.on_channel(config, async |channel| look_up_exchange(channel, &name).await).await;
     client.close(None).await;
     Ok(found?.is_err_and(|error| reply_code(&error) == Some(code::NOT_FOUND)))
 }
@@ -212,19 +208,14 @@ async fn queue(
 
 /// Creates a missing exchange. An existing one is accepted whatever its type, because its publishers own it.
 async fn exchange(config: &Config, client: &Client, exchange: &str) -> Result<(), BrokerError> {
-    let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
-    let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
     let name = name(exchange, "an exchange's name")?;
-    let declaring = async |options| {
-        let declaring = async |channel: &Channel| {
-            let kind = ExchangeKind::Topic;
-            channel.exchange_declare(name.clone(), kind, options, FieldTable::default()).await
-        };
-        client.on_channel(config, declaring).await
+    let create = async |channel: &Channel| {
+        let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
+        channel.exchange_declare(name.clone(), ExchangeKind::Topic, durable, FieldTable::default()).await
     };
-    let mut found = declaring(passive).await?;
+    let mut found = client.on_channel(config, async |channel| look_up_exchange(channel, &name).await).await?;
     match found.as_ref().err().and_then(reply_code) {
-        Some(code::NOT_FOUND) => found = declaring(durable).await?,
+        Some(code::NOT_FOUND) => found = client.on_channel(config, create).await?,
         // RabbitMQ 4.2.6 denies a passive declare without the configure permission. Binding fails if it is missing.
         Some(code::ACCESS_REFUSED) => return Ok(()),
         _ => {}
