@@ -145,8 +145,9 @@ impl Subscription<'_> {
         self.running.iter().filter_map(|it| it.lag).max().filter(|lag| *lag > BACKLOG_LAG)
     }
 
+    /// The start of that minute, which is the same whenever the status is read.
     fn time_of(&self, minute: &Activity) -> OffsetDateTime {
-        self.now - Duration::from_mins(minute.minutes_ago)
+        self.now.truncate_to_minute() - Duration::from_mins(minute.minutes_ago)
     }
 
     fn no_instance(&self) -> Option<Finding> {

@@ -100,6 +100,14 @@ fn source_needs_an_instance_however_long_ago_it_had_one() {
 }
 
 #[test]
+fn time_of_the_last_activity_does_not_follow_the_clock() {
+    let mut facts = Facts::new();
+    facts.activity(3);
+    facts.0.now += Duration::from_secs(59);
+    assert_eq!(facts.found(), [(Kind::NoInstance, 1, ago(3))]);
+}
+
+#[test]
 fn dropped_source_is_reported_while_its_consumer_reads_others() {
     let mut facts = Facts::new();
     facts.deployment("dropped", "started");
