@@ -118,7 +118,7 @@ impl Publisher for QueuePublisher {
             Ok(Ok(Routed::NoRoute)) => Err(PublishError::Unroutable { destination }),
             Ok(Ok(Routed::NoExchange)) => {
                 let reason =
-                    "the exchange does not exist; declare a subscription that binds to it (`bindings` in a config file)".to_owned();
+                    "the exchange does not exist; declare a subscription that reads it (`topics` in a config file)".to_owned();
                 Err(PublishError::Refused { destination, reason, later: true })
             }
             Ok(Err(error)) => {
