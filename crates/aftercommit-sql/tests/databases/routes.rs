@@ -94,6 +94,13 @@ impl<'a, S: ProducerStore> Shop<'a, S> {
         self.store.new_outbox().stats(&filter).await.unwrap().iter().map(|group| group.events).sum()
     }
 
+    /// The number of events that retiring this consumer would report as missed.
+    async fn missed_by(&self, name: &str) -> u64 {
+        let control = self.store.consumer_control();
+        let missed = control.missed_events(&subscription(name).consumer, name).await.unwrap();
+        missed.iter().map(|it| it.events).sum()
+    }
+
     /// Checks that the required consumer gets these events first, each aggregate's in order. Later copies are ignored.
     async fn expect(&self, numbers: Range<usize>) {
         let mut source =
@@ -184,6 +191,7 @@ async fn missed_events_are_not_pruned_until_republished<S: ProducerStore>(databa
     let old = "INSERT INTO {s}.outbox_events (destination, status, published_at) VALUES ('orders', 'published', {time})";
     shop.store.execute(&old.replace("{time}", &S::time("2020-01-01"))).await;
     eventually(async || shop.count(Status::Published).await, 60).await;
+    assert_eq!([shop.missed_by("required").await, shop.missed_by("other").await], [60, 0]);
     shop.bind().await;
     shop.expect(0..60).await;
     shop.until_published().await;
