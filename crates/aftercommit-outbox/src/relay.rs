@@ -165,7 +165,7 @@ impl<S: OutboxStore> Relay<S> {
     }
 
     /// Sets how often the relay measures the backlog, prunes old events and checks [required](Self::require_route)
-    /// consumers. Default: 15 s.
+    /// consumers. While a missing route pauses publishing, the routes are checked at least every 2 s. Default: 15 s.
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
         self.settings.check_every = time;

@@ -37,6 +37,9 @@ const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits how often unroutable events cause a query for removed bindings.
 const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Between the checks while a gap pauses publishing, so that the pause ends soon after the route is back.
+const PAUSED_INTERVAL: Duration = Duration::from_secs(2);
+
 const NOT_CHECKED: &str = "not checked yet";
 
 pub(crate) struct RouteCheck {
@@ -173,7 +176,10 @@ impl RouteCheck {
                 sleep(MIN_QUERY_INTERVAL).await;
             }
         };
-        let _: Result<(), _> = tokio::time::timeout(self.settings.check_every, follow_removals).await;
+        let usual = self.settings.check_every;
+        let is_paused = self.routes.iter().any(|route| route.reason.is_some() && route.has_gap());
+        let interval = if is_paused { usual.min(PAUSED_INTERVAL) } else { usual };
+        let _: Result<(), _> = tokio::time::timeout(interval, follow_removals).await;
     }
 
     /// Returns the recorded consumers that this relay serves.

@@ -20,6 +20,7 @@ use crate::producer_store::{ProducerStore, claim};
 on_each_database!(
     missed_events_are_republished_in_order_after_a_restart,
     route_that_is_missing_at_startup_is_repaired_from_the_last_good_check,
+    pause_ends_before_the_next_regular_check,
     missed_events_are_not_pruned_until_republished,
     consumer_that_declares_its_deleted_queue_leaves_a_gap_for_the_relay,
     revoked_claim_keeps_its_lease_but_marks_nothing,
@@ -179,6 +180,17 @@ async fn route_that_is_missing_at_startup_is_repaired_from_the_last_good_check<S
         eventually(async || relay.health().not_ready(), vec![]).await;
         stop(relay).await;
     }
+}
+
+async fn pause_ends_before_the_next_regular_check<S: ProducerStore>(database: &Database<S>) {
+    let shop = Shop::open(database).await;
+    shop.unbind();
+    let relay = shop.start(shop.checking_every(HOUR)).await;
+    until_paused(&relay).await;
+    shop.write(0..10).await;
+    shop.bind().await;
+    shop.expect(0..10).await;
+    stop(relay).await;
 }
 
 async fn missed_events_are_not_pruned_until_republished<S: ProducerStore>(database: &Database<S>) {
