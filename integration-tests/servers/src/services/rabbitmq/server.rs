@@ -128,6 +128,8 @@ impl RabbitMqServer {
             .env("HOME", path("home"))
             .env("LC_ALL", "C.UTF-8")
             .env("ERL_EPMD_PORT", self.ports.epmd.to_string())
+            // Erlang would write it to the current directory, which is in the repository.
+            .env("ERL_CRASH_DUMP", path("erl_crash.dump"))
             .env("RABBITMQ_NODENAME", self.node_name())
             .env("RABBITMQ_DIST_PORT", self.ports.distribution.to_string())
             .env("RABBITMQ_MNESIA_BASE", path("data"))
