@@ -1,6 +1,7 @@
 //! Applies sample messages in one transaction, and rolls it back.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit::inbox::driver::Session as _;
 use aftercommit_diagnostics::command::{CommandError, dry_run_failed};
@@ -51,7 +52,7 @@ pub(crate) async fn run<S: MirrorStore>(
             Err(MirrorError::Conflict(reason)) => report(Step::Failed("be retried", reason)),
         }
     }
-    while writer.retry().await.map_err(dry_run_failed)? > 0 {}
+    while writer.retry(0, Duration::MAX).await.map_err(dry_run_failed)? > 0 {}
     for reason in writer.state.deferred_reasons() {
         report(Step::Deferred(reason.to_owned()));
     }

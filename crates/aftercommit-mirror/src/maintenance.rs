@@ -13,6 +13,8 @@ use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{command, describe};
 use async_trait::async_trait;
 use metrics::gauge;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use time::OffsetDateTime;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
@@ -38,6 +40,11 @@ const DEADLINE: Duration = Duration::from_mins(5);
 /// A retry locks its partitions, so after one that wrote nothing, the next waits this many times as long as it took.
 const IDLE_FACTOR: u32 = 4;
 
+/// How long a retry writes changes one by one.
+///
+/// On PostgreSQL a batch waits only 500 ms for its partition, and after that timeout the consumer reduces its batch size.
+const RETRY_BUDGET: Duration = if cfg!(test) { Duration::MAX } else { Duration::from_millis(200) };
+
 /// The records of the overflow that each retry includes.
 const PAGE: usize = if cfg!(test) { 1 } else { MAX_RECORDS };
 
@@ -61,10 +68,28 @@ pub(super) struct Pass {
     /// The records so far, up to [`MAX_TOGETHER_BYTES`].
     names: BTreeSet<String>,
     bytes: usize,
+    /// The number of retries so far, including those of earlier passes.
+    retries: u64,
+}
+
+impl Pass {
+    /// The change with which the next retry starts, in case it has no time for all.
+    ///
+    /// A fixed step could skip the same changes of a page in every pass. The seed keeps a simulation reproducible.
+    fn next_start(&mut self) -> usize {
+        self.retries += 1;
+        StdRng::seed_from_u64(self.retries).random_range(..usize::MAX)
+    }
+
+    /// Starts the next pass, and returns the records of this one.
+    fn finish(&mut self) -> BTreeSet<String> {
+        let next = Self { retries: self.retries, ..Self::default() };
+        std::mem::replace(self, next).names
+    }
 }
 
 enum Attempt {
-    Each,
+    Each { first: usize },
     Together,
 }
 
@@ -237,9 +262,10 @@ impl<S: MirrorStore> Maintenance<S> {
             pass.names.extend(names.iter().cloned());
         }
         let has_earlier_pages = pass.names.len() > names.len();
-        let mut written = self.write_deferred(waiting.clone(), names, Attempt::Each).await?;
+        let each = Attempt::Each { first: pass.next_start() };
+        let mut written = self.write_deferred(waiting.clone(), names, each).await?;
         if is_last_page {
-            let all = std::mem::take(pass).names;
+            let all = pass.finish();
             if has_earlier_pages {
                 written += self.write_deferred(waiting, all, Attempt::Together).await?;
             }
@@ -260,7 +286,7 @@ impl<S: MirrorStore> Maintenance<S> {
                 Writer::begin(&self.store, db, &self.mirror, State::new(Some(&self.scope))).await?;
             writer.load(partitions, overflow).await?;
             let count = match attempt {
-                Attempt::Each => writer.retry().await?,
+                Attempt::Each { first } => writer.retry(first, RETRY_BUDGET).await?,
                 Attempt::Together => writer.retry_together().await?,
             };
             writer.finish().await.map(|()| count)

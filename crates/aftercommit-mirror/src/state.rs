@@ -22,7 +22,9 @@ pub(super) const OVERFLOW: &str = "deferred:";
 pub(super) const SOURCE: &str = "source";
 
 /// The deferred changes in a partition's own record, which each transaction rewrites. Further ones have a record each.
-const MAX_INLINE: usize = if cfg!(test) { 1 } else { 1000 };
+///
+/// A stored record may have more, which its next transaction moves out.
+const MAX_INLINE: usize = if cfg!(test) { 1 } else { 100 };
 
 /// Where an event is in the original's log. It orders only a truncation against the events of other partitions: a truncation
 /// locks its table, so no transaction spans it.

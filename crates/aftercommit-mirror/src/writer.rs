@@ -109,7 +109,11 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
                     let count = run.len().max(1);
                     let now = millis(OffsetDateTime::now_utc());
                     steps[done..][..count].iter().for_each(|step| self.record(step, now));
-                    (done, limit) = (done + count, limit.saturating_mul(2));
+                    // Conflicts come in runs, and a larger set would only be refused again.
+                    if self.independent(&steps[done]).is_some() {
+                        limit = limit.saturating_mul(2);
+                    }
+                    done += count;
                 }
                 Err(error @ MirrorError::Database(_)) => return Err(error),
                 Err(_) if run.len() > 1 => limit = run.len() / 2,

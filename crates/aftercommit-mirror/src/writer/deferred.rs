@@ -8,7 +8,7 @@
 mod tests;
 
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use time::OffsetDateTime;
 
@@ -85,7 +85,9 @@ impl<S: MirrorStore> Writer<'_, S> {
     }
 
     /// Tries the deferred changes of the locked partitions again, and returns how many were written.
-    pub(crate) async fn retry(&mut self) -> Result<usize, MirrorError> {
+    ///
+    /// `first` and `budget` are those of [`retry_alone`](Self::retry_alone).
+    pub(crate) async fn retry(&mut self, first: usize, budget: Duration) -> Result<usize, MirrorError> {
         let mut written = 0;
         for name in Vec::from_iter(self.state.partitions.keys().cloned()) {
             let all = self.take_deferred(&name).await?;
@@ -96,14 +98,38 @@ impl<S: MirrorStore> Writer<'_, S> {
                 written += all.len();
                 continue;
             }
-            for deferred in all {
-                match self.try_write(&[&deferred.change]).await? {
-                    Ok(()) => written += 1,
-                    Err(reason) => self.state.partition(&name).deferred.push(Deferred { reason, ..deferred }),
+            self.state.partition(&name).deferred = all;
+        }
+        written += self.retry_alone(first, budget).await?;
+        Ok(written + self.retry_together().await?)
+    }
+
+    /// Writes the changes one by one until the budget is spent. It starts at the index `first`, and wraps around.
+    async fn retry_alone(&mut self, first: usize, budget: Duration) -> Result<usize, MirrorError> {
+        let mut changes = Vec::new();
+        for (name, partition) in &self.state.partitions {
+            changes.extend(partition.deferred.iter().map(|it| (name.clone(), it.change.clone())));
+        }
+        let Some(first) = first.checked_rem(changes.len()) else { return Ok(0) };
+        changes.rotate_left(first);
+        let began = Instant::now();
+        let mut written = 0;
+        for (name, change) in changes {
+            let outcome = self.try_write(&[&change]).await?;
+            let deferred = &mut self.state.partition(&name).deferred;
+            if let Err(reason) = outcome {
+                if let Some(refused) = deferred.iter_mut().find(|it| it.change.key == change.key) {
+                    refused.reason = reason;
                 }
+            } else {
+                deferred.retain(|it| it.change.key != change.key);
+                written += 1;
+            }
+            if began.elapsed() >= budget {
+                break;
             }
         }
-        Ok(written + self.retry_together().await?)
+        Ok(written)
     }
 
     /// Like [`retry`](Self::retry), but writes the changes as one set.

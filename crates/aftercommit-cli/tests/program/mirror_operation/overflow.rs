@@ -13,7 +13,7 @@ fn children_precede_their_parent(database: Option<String>) {
     let child = |lsn, op, id: usize, parent: usize| event(lsn, op, &json!({"id": id, "parent": parent}));
     job.publish((1..=ROWS).map(|id| child(id, "r", id, 0)), &[]);
     let mut mirror = job.start(&[]);
-    mirror.until("the overflow", |_| job.count("inbox_mirror WHERE name LIKE 'deferred:%'") == ROWS - 1000);
+    mirror.until("the overflow", |_| job.count("inbox_mirror WHERE name LIKE 'deferred:%'") == ROWS - 100);
     mirror.stop();
 
     let parent = event(ROWS + 3, "r", &json!({"id": 0, "parent": null}));

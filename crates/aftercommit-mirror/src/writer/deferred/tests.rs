@@ -1,5 +1,8 @@
 //! Retries of deferred changes, on each database.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use aftercommit::inbox::driver::Session as _;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::{BatchHandler as _, Message, Subscription};
@@ -9,8 +12,10 @@ use serde_json::json;
 use crate::check::scope;
 use crate::handler::MirrorHandler;
 use crate::maintenance::{Maintenance, Pass};
+use crate::state::{State, overflow_name};
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 use crate::test_store::on_server;
+use crate::writer::Writer;
 use crate::{DEFAULT_PLACEHOLDER, Mirror, MirrorStore};
 
 /// Enough for two passes through the overflow, whose pages have one record in tests.
@@ -79,31 +84,80 @@ async fn swap_beside_a_lasting_conflict<S: MirrorStore>(
     assert_eq!(deferred, 0);
 }
 
+async fn retry_that_runs_out_of_time<S: MirrorStore>(
+    store: &S,
+    table: &str,
+    query: impl AsyncFn(String) -> Vec<String>,
+) {
+    store.apply_migrations().await.unwrap();
+    let columns = "id int PRIMARY KEY, email int UNIQUE, note text, parent int";
+    query(format!("CREATE TABLE {table} ({columns}, FOREIGN KEY (parent) REFERENCES {table} (id))")).await;
+    query(format!("INSERT INTO {table} (id, email) VALUES (1, 1), (2, 2)")).await;
+    let subscription = Subscription::new("c", "s").unwrap();
+    let scope = scope(store, &subscription).await.unwrap();
+    let mirror = Mirror::new(table.to_owned());
+    let handler = MirrorHandler::new(store.clone(), mirror.clone(), scope.clone(), Decoder::new(1), "kafka");
+    // The conflict of row 3 lasts, and that of row 4 ends.
+    for message in [update(3, 1, "c"), update(4, 2, "d"), update(2, 5, "b")] {
+        let mut session = store.open().await.unwrap();
+        session.begin().await.unwrap();
+        handler.handle(session.connection(), &[&message]).await.unwrap();
+        session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
+    }
+
+    // Each retry has time for one change, and the third starts with row 4. The foreign key rules out writing it in a set.
+    for (first, written) in [(0, 0), (2, 0), (3, 1)] {
+        let mut session = store.open().await.unwrap();
+        session.begin().await.unwrap();
+        let state = State::new(Some(&scope));
+        let mut writer = Writer::begin(store, session.connection(), &mirror, state).await.unwrap();
+        let partitions = BTreeSet::from(["partition:0".to_owned()]);
+        let overflow = BTreeSet::from([overflow_name("partition:0", &vec!["4".to_owned()])]);
+        writer.load(partitions, overflow).await.unwrap();
+        assert_eq!(writer.retry(first, Duration::ZERO).await.unwrap(), written);
+        writer.finish().await.unwrap();
+        session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
+    }
+    let rows = query(format!("SELECT concat(id, ' ', email) FROM {table} ORDER BY id")).await;
+    assert_eq!(rows, ["1 1", "2 5", "4 2"]);
+}
+
 macro_rules! check {
-    ($store:ident, $table:expr) => {
-        swap_beside_a_lasting_conflict(&$store, $table, async |sql: String| {
+    ($test:ident, $store:ident, $table:expr) => {
+        $test(&$store, $table, async |sql: String| {
             sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all($store.pool()).await.unwrap()
         })
     };
 }
 
-#[cfg(feature = "sqlite")]
-#[tokio::test]
-async fn lasting_conflict_does_not_block_a_swap_on_sqlite() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("a.db");
-    let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
-    check!(store, "copy").await;
+macro_rules! on_each_database {
+    ($test:ident) => {
+        mod $test {
+            use super::*;
+
+            #[cfg(feature = "sqlite")]
+            #[tokio::test]
+            async fn on_sqlite() {
+                let folder = tempfile::tempdir().unwrap();
+                let file = folder.path().join("a.db");
+                let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
+                check!($test, store, "copy").await;
+            }
+
+            #[cfg(feature = "postgres")]
+            #[tokio::test]
+            async fn on_postgres() {
+                on_server!(Postgres, |store, schema| check!($test, store, &format!("{schema}.copy")));
+            }
+
+            #[cfg(feature = "mysql")]
+            #[tokio::test]
+            async fn on_mysql() {
+                on_server!(MySql, |store, schema| check!($test, store, &format!("{schema}.copy")));
+            }
+        }
+    };
 }
 
-#[cfg(feature = "postgres")]
-#[tokio::test]
-async fn lasting_conflict_does_not_block_a_swap_on_postgres() {
-    on_server!(Postgres, |store, schema| check!(store, &format!("{schema}.copy")));
-}
-
-#[cfg(feature = "mysql")]
-#[tokio::test]
-async fn lasting_conflict_does_not_block_a_swap_on_mysql() {
-    on_server!(MySql, |store, schema| check!(store, &format!("{schema}.copy")));
-}
+on_each_database!(swap_beside_a_lasting_conflict);
+on_each_database!(retry_that_runs_out_of_time);
