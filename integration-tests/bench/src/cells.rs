@@ -131,9 +131,8 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Publish => publish::long_file(options).await?,
         Cell::Handlers => vec![lease::slow_handlers(target, options).await?],
         Cell::HandlersNoWrite => vec![lease::without_write(target, options).await?],
-        Cell::Post => {
-            vec![post::at_least_once(target, options).await?, post::verified(target, options).await?]
-        }
+        Cell::Post => post::singles(target, options).await?,
+        Cell::PostBatch => vec![post::batches(target, options).await?],
         Cell::Large => large::large_inbox(target, options).await?.into(),
         Cell::Healthy => vec![stored::healthy(target, options).await?],
         Cell::Waiting => vec![stored::waiting(target, options).await?],

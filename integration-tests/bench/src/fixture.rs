@@ -31,8 +31,8 @@ pub(crate) struct Fixture {
     pub(crate) name: String,
     /// Added to the number of each message, for runs that share an inbox.
     pub(crate) first_number: u32,
-    /// The table in which each message must leave exactly one row; `None` if the effects are not in the database.
-    pub(crate) verified_table: Option<&'static str>,
+    /// The table in which each message must leave exactly one row.
+    pub(crate) verified_table: &'static str,
     /// The name of the dead-letter queue, once aftercommit has declared one.
     pub(crate) dead_letters: OnceLock<String>,
     queue: Box<dyn Queue>,
@@ -61,7 +61,7 @@ impl Fixture {
             target: target.clone(),
             name,
             first_number: 0,
-            verified_table: Some("effects"),
+            verified_table: "effects",
             dead_letters: OnceLock::new(),
             queue,
             schema,
@@ -128,8 +128,7 @@ impl Fixture {
 
     /// Checks that this many messages wrote exactly one row each, and returns the number of their transactions.
     pub(crate) async fn verify_effects(&mut self, messages: u32) -> Result<i64> {
-        let Some(table) = self.verified_table else { return Ok(0) };
-        let (rows, ids, commits) = self.schema.count_effects(&self.name, table).await?;
+        let (rows, ids, commits) = self.schema.count_effects(&self.name, self.verified_table).await?;
         if rows != i64::from(messages) || ids != rows {
             return Err(Error::new(format!(
                 "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"

@@ -1,20 +1,20 @@
 //! The application that receives HTTP deliveries, from aftercommit and from the baseline.
 //!
-//! It has its own thread and runtime, so that its tasks do not wait behind those of the measured side.
+//! It has its own thread and runtime, so that its tasks do not wait behind those of the measured side, and so that its CPU
+//! time can be subtracted.
 
-use std::collections::HashSet;
+mod batch;
+
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
 use axum::serve::ListenerExt as _;
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
-use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use sqlx::postgres::{PgConnectOptions, PgPool, PgPoolOptions};
 use tokio::net::TcpListener;
@@ -22,33 +22,27 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::error::{Error, Result};
 use crate::plain::sql::{CLAIM, EFFECT};
+use crate::process::ThreadClock;
 
 /// The header with the consumer's name and the message's id, percent-encoded and joined by a colon.
 pub(crate) const KEY_HEADER: &str = "webhook-id";
 
+/// The content type of a request with a JSON array of events.
+pub(crate) const BATCH_TYPE: &str = "application/cloudevents-batch+json";
+
 const PATH: &str = "/orders";
-const HANDLER_TIME: Duration = Duration::from_millis(50);
 const CONNECTIONS: u32 = 16;
 
 /// A running application. Dropping it closes its listener and its connections.
 pub(crate) struct HttpApp {
     address: SocketAddr,
-    effects: Effects,
+    clock: ThreadClock,
     _stop: DropGuard,
 }
 
-/// Where a call leaves its effect.
-#[derive(Clone)]
-enum Effects {
-    /// The key of each call.
-    Memory(Arc<Mutex<Vec<String>>>),
-    /// The claim and one business row, in one transaction.
-    Database(PgPool),
-}
-
 impl HttpApp {
-    /// Listens on a free loopback port. Without a database, the effects are kept in memory.
-    pub(crate) async fn start(database: Option<PgConnectOptions>) -> Result<Self> {
+    /// Listens on a free loopback port.
+    pub(crate) async fn start(database: PgConnectOptions) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let stop = CancellationToken::new();
         let stopped = stop.clone().cancelled_owned();
@@ -58,15 +52,12 @@ impl HttpApp {
         starting.await?
     }
 
-    async fn listen(database: Option<PgConnectOptions>, stop: DropGuard) -> Result<Self> {
-        let effects = match database {
-            Some(database) => {
-                // The minimum opens every connection before the clock starts.
-                let pool = PgPoolOptions::new().min_connections(CONNECTIONS).max_connections(CONNECTIONS);
-                Effects::Database(pool.connect_with(database).await?)
-            }
-            None => Effects::Memory(Arc::default()),
-        };
+    /// Runs on the application's thread.
+    async fn listen(database: PgConnectOptions, stop: DropGuard) -> Result<Self> {
+        // The minimum opens every connection before the clock starts.
+        let options = PgPoolOptions::new().min_connections(CONNECTIONS).max_connections(CONNECTIONS);
+        // A ping before each call would slow both sides, and so hide part of their difference.
+        let pool = options.test_before_acquire(false).connect_with(database).await?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let listener = listener.tap_io(|stream| {
@@ -74,34 +65,28 @@ impl HttpApp {
                 eprintln!("the application failed to set TCP_NODELAY: {error}");
             }
         });
-        let router: Router = Router::new().route(PATH, post(handle)).with_state(effects.clone());
+        let router: Router = Router::new().route(PATH, post(handle)).with_state(pool);
         tokio::spawn(axum::serve(listener, router).into_future());
-        Ok(Self { address, effects, _stop: stop })
+        Ok(Self { address, clock: ThreadClock::current()?, _stop: stop })
     }
 
     pub(crate) fn url(&self) -> String {
         format!("http://{}{PATH}", self.address)
     }
 
-    /// Checks that each message had exactly one effect in memory. The fixture checks those in the database.
-    pub(crate) fn verify(&self, messages: u32) -> Result<()> {
-        let Effects::Memory(keys) = &self.effects else { return Ok(()) };
-        let keys = keys.lock();
-        let calls = keys.len();
-        let distinct = keys.iter().collect::<HashSet<_>>().len();
-        let is_one_call_each = calls == messages as usize && distinct == calls;
-        if !is_one_call_each {
-            return Err(Error::new(format!(
-                "expected one call for each of {messages} messages, found {calls} calls with {distinct} distinct keys"
-            )));
-        }
-        Ok(())
+    /// The CPU clock of the thread that does all of the application's work.
+    pub(crate) fn thread(&self) -> ThreadClock {
+        self.clock.clone()
     }
 }
 
-async fn handle(State(effects): State<Effects>, headers: HeaderMap, body: Bytes) -> StatusCode {
-    tokio::time::sleep(HANDLER_TIME).await;
-    match apply(&effects, &headers, &body).await {
+async fn handle(State(pool): State<PgPool>, headers: HeaderMap, body: Bytes) -> StatusCode {
+    let applied = if is_batch(&headers) {
+        batch::apply(&pool, &body).await
+    } else {
+        apply(&pool, &headers, &body).await
+    };
+    match applied {
         Ok(()) => StatusCode::NO_CONTENT,
         Err(error) => {
             eprintln!("the application failed to handle a call: {error}");
@@ -110,16 +95,14 @@ async fn handle(State(effects): State<Effects>, headers: HeaderMap, body: Bytes)
     }
 }
 
-async fn apply(effects: &Effects, headers: &HeaderMap, body: &[u8]) -> Result<()> {
-    let key = headers.get(KEY_HEADER).ok_or_else(|| Error::new("the request has no key"))?.to_str()?;
-    match effects {
-        Effects::Memory(keys) => keys.lock().push(key.to_owned()),
-        Effects::Database(pool) => claim_and_write(pool, key, body).await?,
-    }
-    Ok(())
+fn is_batch(headers: &HeaderMap) -> bool {
+    // A parameter such as `charset` may follow.
+    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(BATCH_TYPE.as_bytes()))
 }
 
-async fn claim_and_write(pool: &PgPool, key: &str, body: &[u8]) -> Result<()> {
+/// The claim and one business row, in one transaction.
+async fn apply(pool: &PgPool, headers: &HeaderMap, body: &[u8]) -> Result<()> {
+    let key = headers.get(KEY_HEADER).ok_or_else(|| Error::new("the request has no key"))?.to_str()?;
     let (consumer, id) = key.split_once(':').ok_or_else(|| Error::new("the key has no colon"))?;
     let consumer = percent_decode_str(consumer).decode_utf8()?;
     let id = percent_decode_str(id).decode_utf8()?;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Result};
-use crate::process::cpu;
+use crate::process::{ThreadClock, cpu};
 use crate::rounds::STALLED;
 
 /// Measures from the first delivery or publish to the last confirmation.
@@ -22,6 +22,7 @@ pub(crate) struct Meter {
     messages: usize,
     first: OnceLock<Reading>,
     last: OnceLock<Reading>,
+    excluded: OnceLock<ThreadClock>,
     confirmed: AtomicUsize,
     moments: Option<Mutex<Vec<(u64, Instant)>>>,
     done: CancellationToken,
@@ -34,8 +35,10 @@ struct Reading {
 }
 
 impl Reading {
-    fn now() -> Self {
-        Self { at: Instant::now(), cpu: cpu().unwrap_or_default() }
+    fn now(excluded: Option<&ThreadClock>) -> Self {
+        let at = Instant::now();
+        let excluded = excluded.map_or(Duration::ZERO, |thread| thread.cpu().unwrap_or_default());
+        Self { at, cpu: cpu().unwrap_or_default().saturating_sub(excluded) }
     }
 }
 
@@ -55,9 +58,14 @@ impl Meter {
         })
     }
 
+    /// Leaves one thread out of the CPU time. Call it once, before the first delivery.
+    pub(crate) fn exclude(&self, thread: ThreadClock) {
+        self.excluded.get_or_init(|| thread);
+    }
+
     /// Records a delivery or the start of a publish.
     pub(crate) fn received(&self) {
-        self.first.get_or_init(Reading::now);
+        self.first.get_or_init(|| Reading::now(self.excluded.get()));
     }
 
     /// Records an acknowledgement or a publish confirm. `sent_at` is the timestamp in the message's body.
@@ -67,7 +75,7 @@ impl Meter {
             moments.lock().push((sent_at, now));
         }
         if self.confirmed.fetch_add(1, Ordering::AcqRel) + 1 == self.messages {
-            self.last.get_or_init(Reading::now);
+            self.last.get_or_init(|| Reading::now(self.excluded.get()));
             self.done.cancel();
         }
     }

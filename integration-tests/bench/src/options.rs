@@ -125,7 +125,7 @@ pub(crate) struct Options {
     /// Rounds, in which aftercommit and the baseline alternate
     #[arg(long, default_value_t = 5, value_parser = at_least::<usize>(1))]
     pub(crate) rounds: usize,
-    /// Messages per unbatched inbox run; other runs scale with it (other benchmarks: three times as many)
+    /// Messages per unbatched inbox run; other runs scale with it (other benchmarks: three times as many; post-batch: 10 or 30 times)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
     pub(crate) messages: u32,
     /// Distinct message keys on Kafka and in the one-defaults cell; 0 for no keys

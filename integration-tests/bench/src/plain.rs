@@ -56,7 +56,7 @@ pub(crate) struct Shape {
     pub(crate) connections: usize,
     /// The maximum number of unsettled messages.
     pub(crate) prefetch: u16,
-    /// The maximum number of messages per transaction.
+    /// The maximum number of messages per transaction or HTTP request.
     pub(crate) batch: usize,
 }
 
@@ -75,7 +75,7 @@ pub(crate) enum Work {
     Apply(Writes),
     /// They are one handler of a chain, on PostgreSQL.
     Chain(Link),
-    /// They post each to an application, and use no database.
+    /// They post them to an application, and use no database.
     Post(Box<Poster>),
 }
 
@@ -160,7 +160,12 @@ fn spawn<D: Delivery>(
     let new_worker = || Worker { deliveries: Arc::clone(&deliveries), meter: Arc::clone(meter) };
     if let Work::Post(poster) = work {
         for _ in 0..shape.connections {
-            workers.spawn(new_worker().posts(Poster::clone(poster)));
+            let poster = Poster::clone(poster);
+            if shape.batch > 1 {
+                workers.spawn(new_worker().batch_posts(poster, shape.batch));
+            } else {
+                workers.spawn(new_worker().posts(poster));
+            }
         }
     }
     for database in databases {

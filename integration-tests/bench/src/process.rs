@@ -1,9 +1,29 @@
 //! Resource usage of a process and of the machine.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::error::{Error, Result};
+
+/// The CPU time of one thread, which any other thread can read while it runs.
+#[derive(Clone, Debug)]
+pub(crate) struct ThreadClock {
+    stat_file: PathBuf,
+}
+
+impl ThreadClock {
+    /// The clock of the calling thread.
+    pub(crate) fn current() -> Result<Self> {
+        // The link's target depends on the thread that follows it, so it is resolved here.
+        Ok(Self { stat_file: fs::canonicalize("/proc/thread-self/stat")? })
+    }
+
+    /// The thread's user and system CPU time.
+    pub(crate) fn cpu(&self) -> Result<Duration> {
+        cpu_in(&self.stat_file)
+    }
+}
 
 /// The highest resident memory of a process so far, in MiB.
 pub(crate) fn peak_memory(pid: u32) -> Result<f64> {
@@ -15,13 +35,19 @@ pub(crate) fn peak_memory(pid: u32) -> Result<f64> {
 
 /// The user and system CPU time of all threads.
 pub(crate) fn cpu() -> Result<Duration> {
+    cpu_in(Path::new("/proc/self/stat"))
+}
+
+fn cpu_in(stat_file: &Path) -> Result<Duration> {
     // Linux reports it in hundredths of a second, regardless of the kernel's tick rate.
     const TICK: Duration = Duration::from_millis(10);
-    let stat = fs::read_to_string("/proc/self/stat")?;
+    let stat = fs::read_to_string(stat_file)?;
     // The command name may contain anything, so count fields from its closing parenthesis.
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().skip(11).take(2));
     let ticks = fields.and_then(|fields| fields.map(|field| field.parse::<u32>().ok()).sum::<Option<u32>>());
-    ticks.map(|ticks| TICK * ticks).ok_or_else(|| Error::new("failed to parse /proc/self/stat"))
+    ticks
+        .map(|ticks| TICK * ticks)
+        .ok_or_else(|| Error::new(format!("failed to parse {}", stat_file.display())))
 }
 
 /// Waits a few seconds at most for the machine to become idle. After a queue is filled, brokers keep flushing and compiling.
@@ -61,5 +87,15 @@ mod tests {
         while cpu().unwrap() == before {
             std::hint::spin_loop();
         }
+    }
+
+    #[test]
+    fn thread_clock_shows_its_own_thread_to_another() {
+        let clock = ThreadClock::current().unwrap();
+        while clock.cpu().unwrap() < Duration::from_millis(50) {
+            std::hint::spin_loop();
+        }
+        let reader = std::thread::spawn(move || clock.cpu().unwrap());
+        assert!(reader.join().unwrap() >= Duration::from_millis(50));
     }
 }

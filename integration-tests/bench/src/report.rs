@@ -51,6 +51,9 @@ pub(crate) enum Unit {
     /// Messages or events per second.
     #[serde(rename = "1/s")]
     PerSecond,
+    /// CPU time per message.
+    #[serde(rename = "µs")]
+    Microseconds,
     /// A short duration.
     #[serde(rename = "ms")]
     Milliseconds,
@@ -130,7 +133,7 @@ impl Unit {
     const fn decimals(self) -> u8 {
         match self {
             Self::PerSecond => 0,
-            Self::Seconds | Self::Mebibytes => 1,
+            Self::Microseconds | Self::Seconds | Self::Mebibytes => 1,
             Self::Milliseconds => 2,
         }
     }
@@ -138,6 +141,7 @@ impl Unit {
     pub(crate) fn format(self, value: f64) -> String {
         let suffix = match self {
             Self::PerSecond => "/s",
+            Self::Microseconds => " µs",
             Self::Milliseconds => " ms",
             Self::Seconds => " s",
             Self::Mebibytes => " MiB",

@@ -49,7 +49,7 @@ pub(crate) struct Run {
     /// Messages a second, from the first delivery to the last confirmation.
     pub(crate) rate: f64,
     pub(crate) messages: u32,
-    /// This process's CPU time per message, in microseconds.
+    /// This process's CPU time per message, in microseconds, without a thread that the meter excludes.
     pub(crate) cpu: f64,
     pub(crate) counted: Counted,
 }

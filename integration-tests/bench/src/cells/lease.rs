@@ -78,7 +78,7 @@ async fn against_ideal(
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
         let mut fixture = Fixture::open(target).await?;
-        fixture.verified_table = Some(verified_table);
+        fixture.verified_table = verified_table;
         let run = run_consumer(fixture, options.messages * 3, PREFETCH, consumer).await?;
         eprintln!(
             "{title}: round {round} of {}: {:.0}/s; {:.0} µs of CPU per message; {} transactions completed {} messages",

@@ -1,8 +1,11 @@
-//! HTTP delivery, against the bare broker client that posts each message to the same application.
+//! Verified HTTP delivery, against the bare broker client that posts to the same application.
 //!
-//! Both sides make 64 calls at once, for 18,000 messages, and the handler sleeps for 50 ms. In `post-at-least-once` it
-//! then records the call in memory. In `post-verified` it claims the message and inserts one row, in one transaction.
-//! aftercommit has a pool of 10, failures in the database and the circuit breaker.
+//! Both sides make 16 calls at once, with the same prefetch. The application does not sleep: it claims a call's messages
+//! and inserts one row for each, in one transaction. aftercommit has a pool of 10, failures in the database and the
+//! circuit breaker. A side's own CPU time is that of this process without the application's thread.
+//!
+//! - `post`: one message per call, with 18,000 messages.
+//! - `post-batch`: up to 100 messages per call, with 60,000 messages (180,000 on Kafka).
 
 use std::sync::Arc;
 
@@ -18,19 +21,16 @@ use crate::meter::Meter;
 use crate::metered::Mode;
 use crate::options::Options;
 use crate::plain::{self, Poster, Shape, Work};
-use crate::report::{Figure, Row};
+use crate::report::{Figure, Row, Unit};
 use crate::rounds::{Run, Started, fill_and_drain, repeat, run_pair};
-use crate::target::Target;
+use crate::target::{Product, Target};
 
-const CALLS: u16 = 64;
-/// The consumer's default, which the baseline also gets.
-const PREFETCH: u16 = 5 * CALLS;
+const CALLS: u16 = 16;
+const MAX_BATCH: u16 = 100;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Guarantee {
-    AtLeastOnce,
-    Verified,
-}
+// Each prefetch is the consumer's default, stated here so that the baseline gets the same.
+const SINGLES: Shape = Shape { connections: CALLS as usize, prefetch: 5 * CALLS, batch: 1 };
+const BATCHES: Shape = Shape { prefetch: 3 * CALLS * MAX_BATCH, batch: MAX_BATCH as usize, ..SINGLES };
 
 #[derive(Clone, Copy)]
 enum Side {
@@ -38,32 +38,41 @@ enum Side {
     Plain,
 }
 
-pub(super) async fn at_least_once(target: &Target, options: &Options) -> Result<Row> {
-    let title = "HTTP delivery at least once, 64 calls of 50 ms ÷ plain-post";
-    let runs = compare(target, options, title, Guarantee::AtLeastOnce).await?;
-    Ok(row(title, &runs, 0.8, 1.0).part("at-least-once"))
+/// The rate and the own CPU time, from the same runs.
+pub(super) async fn singles(target: &Target, options: &Options) -> Result<Vec<Row>> {
+    let title = "verified HTTP delivery, 16 calls at once ÷ plain-post";
+    let runs = compare(target, options, title, SINGLES, options.messages * 3).await?;
+    let cpu_title = format!("own CPU time per message of {title}");
+    let cpu_times = pairs(&runs, |run| run.cpu);
+    Ok(vec![
+        Row::of_rates(title, &pairs(&runs, |run| run.rate), Some(0.9), Some(1.0)),
+        Row::new(&cpu_title, Unit::Microseconds, &cpu_times, Some(1.5), Some(1.0)).part("cpu"),
+    ])
 }
 
-pub(super) async fn verified(target: &Target, options: &Options) -> Result<Row> {
-    let title = "verified HTTP delivery, 64 calls of 50 ms ÷ plain-post";
-    let runs = compare(target, options, title, Guarantee::Verified).await?;
-    Ok(row(title, &runs, 0.7, 0.9).part("verified"))
+pub(super) async fn batches(target: &Target, options: &Options) -> Result<Row> {
+    let title = "verified HTTP delivery, 16 batches of 100 at once ÷ plain-post's batches";
+    // Kafka is several times faster here, and a short run would mostly measure its start.
+    let messages = options.messages * if target.product == Product::Kafka { 30 } else { 10 };
+    let runs = compare(target, options, title, BATCHES, messages).await?;
+    let note = format!("aftercommit: {}; baseline: {}", batch_costs(&runs, 0), batch_costs(&runs, 1));
+    Ok(Row { note, ..Row::of_rates(title, &pairs(&runs, |run| run.rate), Some(0.85), Some(1.0)) })
 }
 
 async fn compare(
     target: &Target,
     options: &Options,
     title: &str,
-    guarantee: Guarantee,
+    shape: Shape,
+    messages: u32,
 ) -> Result<Vec<[Run; 2]>> {
     let sides = [Side::Aftercommit, Side::Plain];
-    let messages = options.messages * 3;
     let round =
-        async |round| run_pair(round, sides, async |side| run(target, messages, guarantee, side).await).await;
+        async |round| run_pair(round, sides, async |side| run(target, shape, messages, side).await).await;
     repeat(options.rounds, title, round).await
 }
 
-async fn run(target: &Target, messages: u32, guarantee: Guarantee, side: Side) -> Result<Run> {
+async fn run(target: &Target, shape: Shape, messages: u32, side: Side) -> Result<Run> {
     let mut fixture = Fixture::open(target).await?;
     match side {
         Side::Aftercommit => app::declare(&fixture).await?,
@@ -71,16 +80,17 @@ async fn run(target: &Target, messages: u32, guarantee: Guarantee, side: Side) -
     }
     // Also migrated for the baseline, so that the application claims in the same table on both sides.
     let store = app::store(target, &fixture.name, app::DEFAULT_POOL_LANES).await?;
-    let is_verified = guarantee == Guarantee::Verified;
-    fixture.verified_table = is_verified.then_some("effects");
-    let application = HttpApp::start(is_verified.then(|| fixture.postgres())).await?;
+    let application = HttpApp::start(fixture.postgres()).await?;
     let url = application.url();
-    let start = async |fixture: &Fixture, meter: &Arc<Meter>| match side {
-        Side::Aftercommit => start_consumer(fixture, store, guarantee, &url, meter).await,
-        Side::Plain => start_plain(fixture, &url, meter).await,
+    let application_thread = application.thread();
+    let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
+        meter.exclude(application_thread);
+        match side {
+            Side::Aftercommit => start_consumer(fixture, store, shape, &url, meter).await,
+            Side::Plain => start_plain(fixture, shape, &url, meter).await,
+        }
     };
-    let run = fill_and_drain(&mut fixture, messages, PREFETCH, start).await?;
-    application.verify(messages)?;
+    let run = fill_and_drain(&mut fixture, messages, shape.prefetch, start).await?;
     fixture.close().await?;
     Ok(run)
 }
@@ -88,35 +98,33 @@ async fn run(target: &Target, messages: u32, guarantee: Guarantee, side: Side) -
 async fn start_consumer(
     fixture: &Fixture,
     store: PgInbox,
-    guarantee: Guarantee,
+    shape: Shape,
     url: &str,
     meter: &Arc<Meter>,
 ) -> Result<Started> {
-    let endpoint = Endpoint::new(url)?;
-    let consumer = match guarantee {
-        Guarantee::AtLeastOnce => Consumer::leased(store, endpoint),
-        Guarantee::Verified => Consumer::verified(store, endpoint),
-    };
-    let consumer = app::bare(consumer).lanes(CALLS.into()).circuit_breaker();
-    let subscription = app::subscription(&fixture.name)?.with_prefetch(PREFETCH)?.failures_in_database();
+    let consumer = app::bare(Consumer::verified(store, Endpoint::new(url)?));
+    let consumer = consumer.lanes(shape.connections).max_batch(shape.batch).circuit_breaker();
+    let subscription =
+        app::subscription(&fixture.name)?.with_prefetch(shape.prefetch)?.failures_in_database();
     let broker = app::metered(fixture, Mode::Consume, meter).await?;
     Ok(Started::Consumer(consumer.start(broker, subscription).await?))
 }
 
-async fn start_plain(fixture: &Fixture, url: &str, meter: &Arc<Meter>) -> Result<Started> {
-    let shape = Shape { connections: CALLS.into(), prefetch: PREFETCH, batch: 1 };
+async fn start_plain(fixture: &Fixture, shape: Shape, url: &str, meter: &Arc<Meter>) -> Result<Started> {
     let work = Work::Post(Box::new(Poster::new(url)?));
     plain::start(&fixture.target, &fixture.name, shape, &work, meter).await.map(Started::Plain)
 }
 
-/// The note has no number of commits, because the fixture counts only those of the application.
-fn row(title: &str, runs: &[[Run; 2]], required: f64, goal: f64) -> Row {
-    let rates: Vec<_> = runs.iter().map(|pair| pair.map(|run| run.rate)).collect();
-    let cpu = |side: usize| Figure::of(runs.iter().map(|pair| pair[side].cpu)).median;
-    let note = format!(
-        "CPU per message, including the application: aftercommit {:.0} µs; baseline {:.0} µs",
-        cpu(0),
-        cpu(1)
-    );
-    Row { note, ..Row::of_rates(title, &rates, Some(required), Some(goal)) }
+fn pairs(runs: &[[Run; 2]], figure: fn(Run) -> f64) -> Vec<[f64; 2]> {
+    runs.iter().map(|pair| pair.map(figure)).collect()
+}
+
+/// Neither side waits for a batch to fill, so the actual size helps to explain a difference in rate.
+#[expect(clippy::cast_precision_loss, reason = "the commits of one run are far below 2^52")]
+fn batch_costs(runs: &[[Run; 2]], side: usize) -> String {
+    let median = |figure: fn(Run) -> f64| Figure::of(runs.iter().map(|pair| figure(pair[side]))).median;
+    let cpu = median(|run| run.cpu);
+    // The fixture counts the application's commits, and each call has one.
+    let size = median(|run| f64::from(run.messages) / run.counted.commits as f64);
+    format!("{cpu:.1} µs of own CPU time per message, {size:.0} messages per call")
 }

@@ -95,8 +95,10 @@ pub(crate) enum Cell {
     Handlers,
     /// The same with completions that run no user code
     HandlersNoWrite,
-    /// HTTP delivery to a handler of 50 ms, 64 calls at once ÷ plain-post: at least once, and verified
+    /// Verified HTTP delivery, 16 calls at once ÷ plain-post: rate and own CPU time
     Post,
+    /// The same in batches of 100 ÷ plain-post's batches: rate
+    PostBatch,
     /// With --rows inbox records ÷ without, also during pruning
     Large,
     /// Peak memory with messages of 10 MB (4 MB on Pulsar and RocketMQ), and with ten times the backlog
@@ -212,7 +214,7 @@ impl Subject {
                 Cell::Search,
                 Cell::Console,
             ],
-            Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite, Cell::Post],
+            Self::Lease => &[Cell::Handlers, Cell::HandlersNoWrite, Cell::Post, Cell::PostBatch],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
             Self::Pgqueue => &[

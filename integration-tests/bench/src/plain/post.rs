@@ -1,6 +1,10 @@
-//! plain-post: each worker posts a message over a reused connection, and acknowledges it on a 2xx. It has no inbox.
+//! plain-post: each worker posts a message or a batch over a reused connection, and acknowledges on a 2xx. It has no inbox.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
+use http::header::CONTENT_TYPE;
 use http::{Request, Uri};
 use http_body_util::Full;
 use hyper_util::client::legacy::Client;
@@ -11,7 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::client::Delivery;
 use super::{CONSUMER, Worker};
 use crate::error::{Error, Result};
-use crate::http_app::KEY_HEADER;
+use crate::http_app::{BATCH_TYPE, KEY_HEADER};
 
 /// The bytes that aftercommit encodes in each part of the key, so that both sides send the same header.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
@@ -21,6 +25,20 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub(crate) struct Poster {
     client: Client<HttpConnector, Full<Bytes>>,
     uri: Uri,
+}
+
+/// A message in CloudEvents' batch format, with the attributes that aftercommit always sends.
+#[derive(serde::Serialize)]
+struct Event<'a> {
+    specversion: &'static str,
+    id: &'a str,
+    source: &'static str,
+    r#type: &'static str,
+    datacontenttype: &'static str,
+    /// The benchmark's bodies are never JSON, so aftercommit also encodes them.
+    data_base64: String,
+    inboxconsumer: &'static str,
+    inboxid: &'a str,
 }
 
 impl Poster {
@@ -34,10 +52,18 @@ impl Poster {
     async fn post(&self, id: &str, body: &[u8]) -> Result<()> {
         let key = format!("{}:{}", utf8_percent_encode(CONSUMER, ENCODED), utf8_percent_encode(id, ENCODED));
         let body = Full::new(Bytes::copy_from_slice(body));
-        let request = Request::post(self.uri.clone()).header(KEY_HEADER, key).body(body)?;
+        self.send(Request::post(self.uri.clone()).header(KEY_HEADER, key).body(body)?).await
+    }
+
+    async fn post_batch(&self, events: Vec<u8>) -> Result<()> {
+        let body = Full::new(Bytes::from(events));
+        self.send(Request::post(self.uri.clone()).header(CONTENT_TYPE, BATCH_TYPE).body(body)?).await
+    }
+
+    async fn send(&self, request: Request<Full<Bytes>>) -> Result<()> {
         let status = self.client.request(request).await?.status();
         if !status.is_success() {
-            return Err(Error::new(format!("the application answered {status}")));
+            return Err(Error::new(format!("the application returned {status}")));
         }
         Ok(())
     }
@@ -53,4 +79,34 @@ impl<D: Delivery> Worker<D> {
         }
         Ok(())
     }
+
+    /// One call at a time with up to `max` messages, then an acknowledgement for each.
+    pub(super) async fn batch_posts(self, poster: Poster, max: usize) -> Result<()> {
+        loop {
+            let deliveries = self.receive(max).await?;
+            if deliveries.is_empty() {
+                return Ok(());
+            }
+            poster.post_batch(encode_batch(&deliveries)?).await?;
+            try_join_all(deliveries.iter().map(|delivery| delivery.confirm(&self.meter))).await?;
+        }
+    }
+}
+
+fn encode_batch(deliveries: &[impl Delivery]) -> Result<Vec<u8>> {
+    let mut events = Vec::with_capacity(deliveries.len());
+    for delivery in deliveries {
+        let id = delivery.id()?;
+        events.push(Event {
+            specversion: "1.0",
+            id,
+            source: CONSUMER,
+            r#type: "bench.message",
+            datacontenttype: "application/octet-stream",
+            data_base64: STANDARD.encode(delivery.body()),
+            inboxconsumer: CONSUMER,
+            inboxid: id,
+        });
+    }
+    Ok(serde_json::to_vec(&events)?)
 }

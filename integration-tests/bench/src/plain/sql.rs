@@ -8,7 +8,7 @@ pub(crate) const CLAIM: &str =
     "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 /// One statement for any number of ids.
-pub(super) const CLAIMS: &str = "INSERT INTO inbox_messages (consumer_name, message_id) \
+pub(crate) const CLAIMS: &str = "INSERT INTO inbox_messages (consumer_name, message_id) \
     SELECT $1, id FROM unnest($2::text[]) AS given (id) \
     ON CONFLICT (consumer_name, message_id) DO NOTHING RETURNING message_id";
 

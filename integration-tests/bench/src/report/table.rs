@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The comparisons that help a reader choose, with their labels. All others are regression checks.
-const SHOWN: [(&str, &str); 25] = [
+const SHOWN: [(&str, &str); 26] = [
     ("mirror", "Mirror ÷ Debezium's JDBC sink"),
     ("mirror-cpu", "The same: own CPU time"),
     ("mirror-memory", "The same: peak memory"),
@@ -26,8 +26,9 @@ const SHOWN: [(&str, &str); 25] = [
     ("instances-far-4", "Four unordered instances ÷ one, 10 ms away"),
     ("handlers", "Lease mode with a write at completion ÷ ideal"),
     ("handlers-no-write", "Lease mode without a write ÷ ideal"),
-    ("post-at-least-once", "HTTP delivery, at least once ÷ plain-post"),
-    ("post-verified", "The same, verified"),
+    ("post", "Verified HTTP delivery, 16 calls at once ÷ plain-post"),
+    ("post-cpu", "The same: own CPU time"),
+    ("post-batch", "Verified HTTP delivery in batches of 100 ÷ plain-post's batches"),
     ("bare", "Relay ÷ bare publish"),
     ("router", "Relay ÷ Debezium's outbox router"),
     ("router-cpu", "The same: own CPU time"),
