@@ -2,7 +2,9 @@
 
 import express from "express";
 import pg from "pg";
-import { claim } from "./inbox.js";
+import { claim, receive } from "./inbox.js";
+
+/** @typedef {{ orderId: string, sku: string, qty: number }} Order */
 
 const APPEND = `INSERT INTO outbox_events (event_id, destination, event_type, routing_key, aggregate_id, payload)
   VALUES ($1, 'orders', $2, $2, $3, $4)`;
@@ -14,23 +16,22 @@ pool.on("connect", (db) => db.on("error", console.error));
 
 /**
  * Creates a route that does its work once for each message, and responds after the commit.
- * @param {(db: pg.ClientBase, order: { orderId: string, sku: string, qty: number }, webhookId: string) => Promise<unknown>} work
+ * @param {(db: pg.ClientBase, order: Order, idempotencyKey: string) => Promise<unknown>} work
  * @returns {express.RequestHandler}
  */
 function once(work) {
   return async (request, response) => {
-    const order = request.body;
-    if (!order?.orderId || !order.sku || !Number.isInteger(order.qty)) {
-      // No retry can help, and this status dead-letters the message at once.
+    const messages = receive(request);
+    if (!messages.every(({ data }) => data?.orderId && data.sku && Number.isInteger(data.qty))) {
+      // No retry can help, and this status dead-letters the message at once. A batch is split first.
       response.status(422).send("expected an object with orderId, sku and qty");
       return;
     }
     const db = await pool.connect();
     try {
       await db.query("BEGIN");
-      const webhookId = request.get("webhook-id");
-      if (await claim(db, webhookId)) {
-        await work(db, order, webhookId);
+      for (const message of await claim(db, messages)) {
+        await work(db, message.data, message.idempotencyKey);
       }
       await db.query("COMMIT");
     } catch (error) {
@@ -44,15 +45,16 @@ function once(work) {
 }
 
 const app = express();
-app.use(express.json({ limit: "10mb" }));
+// The signature covers the body's bytes, so they are parsed only after it has been verified.
+app.use(express.raw({ type: "*/*", limit: "10mb" }));
 
 app.post(
   "/orders",
-  once(async (db, order, webhookId) => {
+  once(async (db, order, idempotencyKey) => {
     const values = [order.orderId, order.sku, order.qty];
     await db.query("INSERT INTO reservations (order_id, sku, qty) VALUES ($1, $2, $3)", values);
     // It is the same if the message is posted again after a restore, so consumers drop the repeated event.
-    const eventId = `${webhookId}:stock.reserved`;
+    const eventId = `${idempotencyKey}:stock.reserved`;
     await db.query(APPEND, [eventId, "stock.reserved", order.sku, Buffer.from(JSON.stringify(order))]);
   }),
 );

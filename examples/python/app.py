@@ -4,10 +4,9 @@ import json
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import Any
 
-from flask import Flask, abort, request
-from inbox import claim
+from flask import Flask, abort
+from inbox import Message, claim, receive
 
 # The id is the same if the message is posted again after a restore, so consumers drop the repeated event.
 APPEND = """
@@ -27,30 +26,31 @@ def transaction() -> Iterator[sqlite3.Connection]:
         db.execute("COMMIT")
 
 
-def read_order() -> dict[str, Any]:
-    order = request.get_json()
-    if not isinstance(order, dict) or not {"orderId", "sku", "qty"} <= order.keys():
-        # No retry can help, and this status dead-letters the message at once.
-        abort(422, "expected an object with orderId, sku and qty")
-    return order
+def receive_orders() -> list[Message]:
+    messages = receive()
+    for message in messages:
+        if not isinstance(message.data, dict) or not {"orderId", "sku", "qty"} <= message.data.keys():
+            # No retry can help, and this status dead-letters the message at once. A batch is split first.
+            abort(422, "expected an object with orderId, sku and qty")
+    return messages
 
 
 @app.post("/orders")
 def reserve() -> tuple[str, int]:
-    order = read_order()
+    messages = receive_orders()
     with transaction() as db:
-        if claim(db, request.headers["webhook-id"]):
+        for message in claim(db, messages):
+            order = message.data
             db.execute("INSERT INTO reservations (order_id, sku, qty) VALUES (:orderId, :sku, :qty)", order)
-            payload = json.dumps(order).encode()
-            event = {"type": "stock.reserved", "sku": order["sku"], "payload": payload}
-            db.execute(APPEND, event | {"cause": request.headers["webhook-id"]})
+            event = {"type": "stock.reserved", "sku": order["sku"], "payload": json.dumps(order).encode()}
+            db.execute(APPEND, event | {"cause": message.idempotency_key})
     return "", 204
 
 
 @app.post("/reservations")
 def ship() -> tuple[str, int]:
-    order = read_order()
+    messages = receive_orders()
     with transaction() as db:
-        if claim(db, request.headers["webhook-id"]):
-            db.execute("INSERT INTO parcels (order_id) VALUES (:orderId)", order)
+        for message in claim(db, messages):
+            db.execute("INSERT INTO parcels (order_id) VALUES (:orderId)", message.data)
     return "", 204

@@ -1,27 +1,33 @@
 //! The Python and Node examples, on their real interpreters.
 
+mod guide;
+mod proxy;
+mod through_kills;
+
 use std::fs;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
-use rustix::process::Signal;
 use test_servers::ports::{Reserved, reserve};
-use test_servers::services::{kafka, pulsar, rocketmq};
 use test_servers::{node, python};
 
 use crate::database::Database;
 use crate::run::{Home, Output};
-use crate::service::{Service, eventually_within, query};
+use crate::service::{Service, query};
 
-const KEYS: u32 = 7;
+const GUIDE: &str = include_str!("../../../../../docs/guides/http.md");
+const SECRET: &str = "whsec_aHVudGVyMmh1bnRlcjJodW50ZXIyaHVudGVyMg==";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Language {
     Python,
     Node,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Requests {
+    Single,
+    Batched,
 }
 
 /// A copy of an example's folder, and its database.
@@ -30,33 +36,44 @@ struct Example {
     home: Home,
     database: String,
     broker: String,
+    requests: Requests,
     server: Option<Database>,
 }
 
 impl Example {
-    fn new(language: Language, broker: &str) -> Self {
+    fn new(language: Language, broker: &str, requests: Requests) -> Self {
         let home = Home::new();
-        let name = if language == Language::Python { "python" } else { "node" };
+        let server = (language == Language::Node).then(Database::new);
+        let database = server.as_ref().map_or(home.url("sqlite", "shop.db"), Database::url);
+        Self { language, home, database, broker: broker.to_owned(), requests, server }.installed()
+    }
+
+    /// The Node example on a server that the test controls.
+    fn on_database(database: String, broker: &str, requests: Requests) -> Self {
+        let home = Home::new();
+        Self { language: Language::Node, home, database, broker: broker.to_owned(), requests, server: None }
+            .installed()
+    }
+
+    fn installed(self) -> Self {
+        let name = if self.language == Language::Python { "python" } else { "node" };
         let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(name);
         for file in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
             let is_users_data = file.file_name().to_string_lossy().contains(".db");
             if file.path().is_file() && !is_users_data {
-                fs::copy(file.path(), home.path("").join(file.file_name())).unwrap();
+                fs::copy(file.path(), self.home.path("").join(file.file_name())).unwrap();
             }
         }
-        let server = (language == Language::Node).then(Database::new);
-        let database = server.as_ref().map_or(home.url("sqlite", "shop.db"), Database::url);
-        if language == Language::Node {
-            std::os::unix::fs::symlink(
-                node::modules(&folder.join("package.json")).unwrap(),
-                home.path("node_modules"),
-            )
-            .unwrap();
+        if self.language == Language::Node {
+            let modules = node::modules(&folder.join("package.json")).unwrap();
+            std::os::unix::fs::symlink(modules, self.home.path("node_modules")).unwrap();
         }
-        let example = Self { language, home, database, broker: broker.to_owned(), server };
-        query(&example.database, &example.home.read("schema.sql"));
-        example.edit(":3000/", ":${PORT}/");
-        example
+        query(&self.database, &self.home.read("schema.sql"));
+        self.edit(":3000/", ":${PORT}/");
+        if self.requests == Requests::Batched {
+            self.configure("max_batch = 100");
+        }
+        self
     }
 
     fn replace(&self, name: &str, old: &str, new: &str) {
@@ -69,6 +86,11 @@ impl Example {
         self.replace("inventory.toml", old, new);
     }
 
+    /// Adds keys at the top of the config file.
+    fn configure(&self, keys: &str) {
+        self.edit("relay = true", &format!("relay = true\n{keys}"));
+    }
+
     fn interpreter(&self) -> Command {
         let mut command = match self.language {
             Language::Python => {
@@ -76,7 +98,8 @@ impl Example {
             }
             Language::Node => Command::new("node"),
         };
-        command.current_dir(self.home.path("")).env("DATABASE_URL", &self.database).stdout(Stdio::null());
+        command.current_dir(self.home.path("")).stdout(Stdio::null());
+        command.env("DATABASE_URL", &self.database).env("WEBHOOK_SECRET", SECRET);
         command
     }
 
@@ -90,6 +113,12 @@ impl Example {
         Service::spawn(&self.home, &mut command)
     }
 
+    fn listening_application(&self, port: &Reserved) -> Service {
+        let mut application = self.application(port);
+        application.until_logged(if self.language == Language::Python { "Running on" } else { "listening" });
+        application
+    }
+
     fn aftercommit(&self, arguments: &str) -> Command {
         let mut command = self.home.command(&Vec::from_iter(arguments.split(' ')));
         command
@@ -99,18 +128,15 @@ impl Example {
     }
 
     fn sidecar(&self, port: &Reserved) -> Service {
-        Service::spawn(&self.home, self.aftercommit("consume").env("PORT", port.get().to_string()))
+        let mut command = self.aftercommit("consume");
+        command.env("PORT", port.get().to_string()).env("WEBHOOK_SECRET", SECRET);
+        Service::spawn(&self.home, &mut command)
     }
 
     fn publish_file(&self) {
-        Output::of(&mut self.aftercommit("publish orders.jsonl --type order.placed")).expect(0);
-    }
-
-    fn publish(&self, orders: Range<u32>) {
-        let lines = orders
-            .map(|n| format!("{{\"orderId\": \"o.é:{n}\", \"sku\": \"{}\", \"qty\": {n}}}\n", n % KEYS));
-        self.home.write("orders.jsonl", String::from_iter(lines));
-        self.publish_file();
+        let mut command = self.aftercommit("publish orders.jsonl --type order.placed");
+        // A producer does not have the secret.
+        Output::of(command.env_remove("WEBHOOK_SECRET")).expect(0);
     }
 
     fn count(&self, rows: &str) -> u32 {
@@ -125,11 +151,23 @@ impl Example {
     }
 }
 
+/// Posts an order with a current timestamp and a wrong signature, and returns the response's status.
+fn post_without_secret(port: &Reserved, path: &str) -> u16 {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let url = format!("http://127.0.0.1:{}{path}", port.get());
+    let request = ureq::post(url).config().proxy(None).http_status_as_error(false).build();
+    let request = request
+        .header("content-type", "application/json")
+        .header("webhook-id", "inventory:unsigned")
+        .header("webhook-timestamp", now.to_string())
+        .header("webhook-signature", "v1,d3Jvbmc=");
+    request.send(r#"{"orderId": "unsigned", "sku": "apple", "qty": 1}"#).unwrap().status().as_u16()
+}
+
 fn runs_as_the_guide_describes(language: Language) {
-    let example = Example::new(language, "sqlqueue:queue.db");
+    let example = Example::new(language, "sqlqueue:queue.db", Requests::Single);
     let port = reserve().unwrap();
-    let mut application = example.application(&port);
-    application.until_logged(if language == Language::Python { "Running on" } else { "listening" });
+    let _application = example.listening_application(&port);
     example.publish_file();
     let mut sidecar = example.sidecar(&port);
     sidecar.until_logged("applied 6, duplicates 1, retried 0, dead-lettered 0");
@@ -139,12 +177,14 @@ fn runs_as_the_guide_describes(language: Language) {
         ["order-1", "order-2", "order-3"]
     );
     assert_eq!(example.count("outbox_events WHERE published_at IS NOT NULL"), 3);
+    assert_eq!(post_without_secret(&port, "/orders"), 401);
 
     let (arguments, expected): (&[_], _) = match language {
         Language::Python => (
             &[
                 "-c",
-                "import inbox, sqlite3; inbox.claim(sqlite3.connect('shop.db', isolation_level=None), 'c:1')",
+                "import inbox, sqlite3; db = sqlite3.connect('shop.db', isolation_level=None); \
+                 inbox.claim(db, [inbox.Message('c', '1', 'c:1', None)])",
             ],
             "needs an open transaction",
         ),
@@ -153,7 +193,8 @@ fn runs_as_the_guide_describes(language: Language) {
                 "--input-type=module",
                 "-e",
                 "import pg from 'pg'; import { claim } from './inbox.js';
-                 await claim(new pg.Pool({ connectionString: process.env.DATABASE_URL }), 'c:1')",
+                 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
+                 await claim(pool, [{ consumer: 'c', id: '1' }])",
             ],
             "25P01",
         ),
@@ -173,12 +214,41 @@ fn node_runs_as_the_guide_describes() {
     runs_as_the_guide_describes(Language::Node);
 }
 
+fn batch_dead_letters_only_its_invalid_order(language: Language) {
+    let example = Example::new(language, "sqlqueue:queue.db", Requests::Batched);
+    let port = reserve().unwrap();
+    let _application = example.listening_application(&port);
+    let without_quantity = r#"{"orderId": "order-4", "sku": "plum"}"#;
+    example.home.write("orders.jsonl", format!("{}{without_quantity}\n", example.home.read("orders.jsonl")));
+    example.publish_file();
+    let mut sidecar = example.sidecar(&port);
+    sidecar.until_logged("applied 6, duplicates 1, retried 0, dead-lettered 1");
+    sidecar.stop();
+    assert_eq!(
+        query(&example.database, "SELECT order_id FROM parcels ORDER BY 1"),
+        ["order-1", "order-2", "order-3"]
+    );
+    assert_eq!(
+        query(&example.database, "SELECT message_id FROM inbox_failures WHERE state = 'dead'"),
+        ["order.placed:order-4"]
+    );
+}
+
+#[test]
+fn python_batch_dead_letters_only_its_invalid_order() {
+    batch_dead_letters_only_its_invalid_order(Language::Python);
+}
+
+#[test]
+fn node_batch_dead_letters_only_its_invalid_order() {
+    batch_dead_letters_only_its_invalid_order(Language::Node);
+}
+
 #[test]
 fn guide_shows_the_python_example() {
-    let guide = include_str!("../../../../../docs/guides/http.md");
     let helper = include_str!("../../../../../examples/python/inbox.py");
-    assert!(guide.contains(include_str!("../../../../../examples/python/inventory.toml")));
-    assert!(guide.contains(helper.split_once("\n\n").unwrap().1));
+    assert!(GUIDE.contains(include_str!("../../../../../examples/python/inventory.toml")));
+    assert!(GUIDE.contains(helper.split_once("\n\n").unwrap().1));
 }
 
 #[test]
@@ -187,90 +257,4 @@ fn readme_shows_the_python_example() {
     let route = readme.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
     assert!(include_str!("../../../../../examples/python/app.py").contains(route));
     assert!(readme.contains(include_str!("../../../../../examples/python/inventory.toml")));
-}
-
-/// Three applications, each with its sidecar. A frozen application's requests time out, and commit when it continues.
-fn keeps_one_effect_in_order(language: Language, broker: &str) {
-    const ROUNDS: u32 = 12;
-    const PER_ROUND: u32 = 40;
-    let example = Example::new(language, broker);
-    let retries = ["'1s'"; 50].join(", ");
-    example.edit("relay = true", &format!("relay = true\ntimeout = '1s'\nlease = '3s'\nretry = [{retries}]"));
-    if let Some(topic) = example.server.as_ref().map(Database::name).filter(|_| !broker.starts_with("amqp")) {
-        example.edit("topics = \"orders\"", &format!("topics = '{topic}'"));
-        example.replace("app.js", "'orders'", &format!("'{topic}'"));
-    }
-    let ports = [(); 3].map(|()| reserve().unwrap());
-    let mut applications = ports.each_ref().map(|port| example.application(port));
-    let mut sidecars = ports.each_ref().map(|port| {
-        let mut sidecar = example.sidecar(port);
-        sidecar.until_logged("consuming from");
-        sidecar
-    });
-    let mut random = StdRng::seed_from_u64(1);
-    let timeouts = || example.logs().matches("no response within").count();
-    for round in 0..ROUNDS {
-        // Each round also resends a quarter of the previous one.
-        let orders = (round * PER_ROUND).saturating_sub(PER_ROUND / 4)..(round + 1) * PER_ROUND;
-        if round % 4 == 1 {
-            let before = timeouts();
-            applications.iter().for_each(|application| application.signal(Signal::STOP));
-            example.publish(orders);
-            // A frozen application may have SQLite's write lock, without which no sidecar proceeds.
-            eventually_within(10, || timeouts() > before);
-            applications.iter().for_each(|application| application.signal(Signal::CONT));
-            continue;
-        }
-        example.publish(orders);
-        let reached = round * PER_ROUND + random.random_range(1..PER_ROUND / 2);
-        assert!(eventually_within(300, || example.count("reservations") >= reached), "{}", example.logs());
-        let victim = random.random_range(0..3);
-        applications[victim].signal(Signal::KILL);
-        applications[victim] = example.application(&ports[victim]);
-        let victim = random.random_range(0..3);
-        sidecars[victim].signal(Signal::KILL);
-        sidecars[victim] = example.sidecar(&ports[victim]);
-    }
-    let total = ROUNDS * PER_ROUND;
-    let is_finished = || example.count("parcels") >= total && example.count("inbox_failures") == 0;
-    assert!(eventually_within(300, is_finished), "{}", example.logs());
-    assert!(timeouts() > 0);
-    let reserved = query(&example.database, "SELECT CAST(qty AS text) FROM reservations ORDER BY sku, id");
-    let expected = (0..KEYS).flat_map(|key| (key..total).step_by(KEYS as usize)).map(|n| n.to_string());
-    assert_eq!(reserved, Vec::from_iter(expected));
-    assert_eq!(
-        [example.count("parcels"), example.count("(SELECT DISTINCT order_id FROM parcels) AS p")],
-        [total; 2]
-    );
-    assert_eq!(example.count("outbox_events"), total);
-}
-
-mod through_kills {
-    use super::*;
-
-    #[test]
-    fn python_on_sqlqueue() {
-        keeps_one_effect_in_order(Language::Python, "sqlqueue:queue.db?visibility=3");
-    }
-
-    #[test]
-    fn node_on_rabbitmq() {
-        let servers = crate::servers::Servers::new();
-        keeps_one_effect_in_order(Language::Node, &servers.broker());
-    }
-
-    #[test]
-    fn node_on_kafka() {
-        keeps_one_effect_in_order(Language::Node, &format!("{}?partitions=3", kafka::url().unwrap()));
-    }
-
-    #[test]
-    fn node_on_pulsar() {
-        keeps_one_effect_in_order(Language::Node, &pulsar::url().unwrap());
-    }
-
-    #[test]
-    fn node_on_rocketmq() {
-        keeps_one_effect_in_order(Language::Node, &rocketmq::url().unwrap());
-    }
 }
