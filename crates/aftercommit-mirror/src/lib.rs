@@ -50,7 +50,6 @@ mod table;
 #[cfg(feature = "_database")]
 mod target;
 #[cfg(test)]
-#[cfg(any(feature = "postgres", feature = "mysql"))]
 mod test_store;
 #[cfg(feature = "_database")]
 mod translate;

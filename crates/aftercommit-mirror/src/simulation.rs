@@ -140,9 +140,7 @@ macro_rules! query {
 
 #[cfg(feature = "sqlite")]
 async fn on_sqlite(seeds: u64) {
-    let folder = tempfile::tempdir().unwrap();
-    let store =
-        aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()).await.unwrap();
+    let (store, _folder) = crate::test_store::sqlite().await;
     simulate(&store, "copy", seeds, query!(store)).await;
 }
 

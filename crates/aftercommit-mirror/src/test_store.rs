@@ -1,6 +1,15 @@
-//! A store in a schema of its own on a shared server.
+//! A store in a temporary file, or in a schema of its own on a shared server.
+
+/// The file is deleted with the folder.
+#[cfg(feature = "sqlite")]
+pub(super) async fn sqlite() -> (aftercommit::sql::SqliteInbox, tempfile::TempDir) {
+    let folder = tempfile::tempdir().unwrap();
+    let store = aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()).await.unwrap();
+    (store, folder)
+}
 
 /// Awaits `$body`, and then drops the schema.
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 macro_rules! on_server {
     (Postgres, $($rest:tt)*) => {
         on_server!(@ PgInbox, PgInboxOptions, test_servers::services::postgres::url(), "CASCADE", $($rest)*)
@@ -18,4 +27,5 @@ macro_rules! on_server {
     }};
 }
 
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 pub(super) use on_server;

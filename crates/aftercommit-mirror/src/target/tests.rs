@@ -314,9 +314,7 @@ macro_rules! check {
 #[cfg(feature = "sqlite")]
 #[tokio::test]
 async fn statements_are_exact_on_sqlite() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("a.db");
-    let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
+    let (store, _folder) = crate::test_store::sqlite().await;
     check!(store, Sqlite, "main".to_owned()).await;
 }
 

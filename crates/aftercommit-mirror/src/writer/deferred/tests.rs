@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use aftercommit::core::ConsumerName;
 use aftercommit::inbox::driver::Session as _;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::{BatchHandler as _, Message, Subscription};
@@ -31,6 +32,16 @@ fn update(id: u32, email: u32, note: &str) -> Message {
     message
 }
 
+async fn commit_each<S: MirrorStore>(store: &S, handler: &MirrorHandler<S>, messages: &[Message]) {
+    let consumer = ConsumerName::new("c").unwrap();
+    for message in messages {
+        let mut session = store.open().await.unwrap();
+        session.begin().await.unwrap();
+        handler.handle(session.connection(), &[message]).await.unwrap();
+        session.prove_and_commit(&consumer, &[]).await.unwrap();
+    }
+}
+
 async fn swap_beside_a_lasting_conflict<S: MirrorStore>(
     store: &S,
     table: &str,
@@ -49,12 +60,7 @@ async fn swap_beside_a_lasting_conflict<S: MirrorStore>(
     let handler = MirrorHandler::new(store.clone(), mirror, scope, Decoder::new(1), "kafka");
     // Returns the number of changes that stay deferred.
     let apply = async |messages: &[Message]| {
-        for message in messages {
-            let mut session = store.open().await.unwrap();
-            session.begin().await.unwrap();
-            handler.handle(session.connection(), &[message]).await.unwrap();
-            session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
-        }
+        commit_each(store, &handler, messages).await;
         let mut pass = Pass::default();
         for _ in 0..RETRIES {
             maintenance.retry(&maintenance.partitions().await.unwrap(), &mut pass).await.unwrap();
@@ -98,12 +104,7 @@ async fn retry_that_runs_out_of_time<S: MirrorStore>(
     let mirror = Mirror::new(table.to_owned());
     let handler = MirrorHandler::new(store.clone(), mirror.clone(), scope.clone(), Decoder::new(1), "kafka");
     // The conflict of row 3 lasts, and that of row 4 ends.
-    for message in [update(3, 1, "c"), update(4, 2, "d"), update(2, 5, "b")] {
-        let mut session = store.open().await.unwrap();
-        session.begin().await.unwrap();
-        handler.handle(session.connection(), &[&message]).await.unwrap();
-        session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
-    }
+    commit_each(store, &handler, &[update(3, 1, "c"), update(4, 2, "d"), update(2, 5, "b")]).await;
 
     // Each retry has time for one change, and the third starts with row 4. The foreign key rules out writing it in a set.
     for (first, written) in [(0, 0), (2, 0), (3, 1)] {
@@ -138,9 +139,7 @@ macro_rules! on_each_database {
             #[cfg(feature = "sqlite")]
             #[tokio::test]
             async fn on_sqlite() {
-                let folder = tempfile::tempdir().unwrap();
-                let file = folder.path().join("a.db");
-                let store = aftercommit::sql::SqliteInbox::open(file, Default::default()).await.unwrap();
+                let (store, _folder) = crate::test_store::sqlite().await;
                 check!($test, store, "copy").await;
             }
 
