@@ -90,6 +90,7 @@ impl Recording {
             Outcome::Replayed | Outcome::Discarded => return self.add_changed(1),
             Outcome::Kept(Objection::Applied) => "already handled",
             Outcome::Kept(Objection::PartlyApplied) => "possibly recorded in the inbox without its work",
+            Outcome::Kept(Objection::Unverified) => "possibly handled without an inbox record",
             Outcome::Kept(Objection::Forgotten) => "older than the inbox's retention or of unknown age",
             Outcome::Kept(Objection::Blocked) => "behind a kept dead letter of the same key",
             Outcome::Kept(Objection::Overtaken) => "overtaken by a newer message of the same key",

@@ -47,6 +47,8 @@ use aftercommit_mirror::Mirror;
 use aftercommit_statements::{Location, Mapping};
 
 pub(crate) use self::posting::Posting;
+#[cfg(feature = "http")]
+pub(crate) use self::posting::endpoints::Endpoints;
 use self::topics::Topic;
 use crate::args::RelaySettings;
 use crate::args::url::{self, SecretUrl, UrlSetting};

@@ -26,12 +26,21 @@ pub enum FailureClass {
     Crash,
     /// Something that every message needs is unavailable. Costs no attempt; consumption pauses until it recovers.
     Infrastructure,
+    /// Another program reported success but committed no inbox record, so its work may have been done. Not returned by handlers.
+    /// Dead-lettered immediately, and replayed only if the operator forces that.
+    Unverified,
 }
 
 impl FailureClass {
     /// Every class.
-    pub const ALL: &[Self] =
-        &[Self::Transient, Self::Poison, Self::Invariant, Self::Crash, Self::Infrastructure];
+    pub const ALL: &[Self] = &[
+        Self::Transient,
+        Self::Poison,
+        Self::Invariant,
+        Self::Crash,
+        Self::Infrastructure,
+        Self::Unverified,
+    ];
 
     /// Returns the name used in logs, metrics and dead letters.
     #[must_use]
@@ -42,6 +51,7 @@ impl FailureClass {
             Self::Invariant => "invariant",
             Self::Crash => "crash",
             Self::Infrastructure => "infrastructure",
+            Self::Unverified => "unverified",
         }
     }
 

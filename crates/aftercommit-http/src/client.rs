@@ -1,23 +1,37 @@
 //! The HTTP client. It speaks HTTP/1.1, follows no redirect and uses no proxy.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConfigError};
 use bytes::Bytes;
-use http::{Request, Response, Uri};
+use http::{Extensions, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{self, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use tokio::time::{Instant, timeout, timeout_at};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 use tower_service::Service as _;
 
+use crate::connector::{Connector, OpenedAt};
 use crate::transport::{self, Transport};
 
 /// Includes the name lookup and the TLS handshake.
 const MAX_CONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// A request that is sent while the server closes an idle connection fails, and common servers close theirs after 2 to 5 s.
+/// The delay before a host's next address is tried as well, as RFC 8305 recommends.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+
+/// Common servers close an idle connection after 2 to 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// A request that meets that closing fails within a round trip. After a later failure, the server has probably begun its work.
+const MAX_CLOSE_TIME: Duration = Duration::from_secs(1);
+
+/// Connections that are never idle would otherwise keep an address that the host no longer has.
+const MAX_POOL_AGE: Duration = Duration::from_mins(1);
 
 /// A longer response is not read to its end, which closes its connection.
 const MAX_RESPONSE: usize = 64 << 10;
@@ -30,11 +44,30 @@ pub(crate) enum SendError {
     TimedOut(Duration),
 }
 
+struct Pool {
+    client: legacy::Client<Connector, Full<Bytes>>,
+    created_at: Instant,
+}
+
+impl Pool {
+    fn new(connector: &Connector) -> Self {
+        let client = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build(connector.clone());
+        Self { client, created_at: Instant::now() }
+    }
+
+    fn send(&self, request: &Request<Bytes>) -> legacy::ResponseFuture {
+        self.client.request(request.clone().map(Full::new))
+    }
+}
+
 /// Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct Client {
     connector: Connector,
-    pool: hyper_util::client::legacy::Client<Connector, Full<Bytes>>,
+    pool: Arc<Mutex<Pool>>,
     timeout: Duration,
 }
 
@@ -43,16 +76,14 @@ impl Client {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
+        tcp.set_connection_attempt_delay(Some(NEXT_ADDRESS_DELAY));
         Ok(Self::with(transport::over(tcp, uses_tls)?, timeout))
     }
 
     fn with(transport: Transport, timeout: Duration) -> Self {
         // Shorter than the request's, so that a server which accepts no connection is not taken for a slow one.
         let connector = Connector { transport, timeout: MAX_CONNECT_TIME.min(timeout / 2) };
-        let pool = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(connector.clone());
+        let pool = Arc::new(Mutex::new(Pool::new(&connector)));
         Self { connector, pool, timeout }
     }
 
@@ -67,13 +98,8 @@ impl Client {
     /// Returns the response with the start of its body. The status stands even if the body is incomplete.
     pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Vec<u8>>, SendError> {
         let deadline = Instant::now() + self.timeout;
-        let response = match timeout_at(deadline, self.pool.request(request.map(Full::new))).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) if error.is_connect() => return Err(SendError::Connect(error.into())),
-            Ok(Err(error)) => return Err(SendError::Lost(error.into())),
-            Err(_) => return Err(SendError::TimedOut(self.timeout)),
-        };
-        let (head, mut body) = response.into_parts();
+        let response = timeout_at(deadline, self.send_or_resend(&request)).await;
+        let (head, mut body) = response.map_err(|_| SendError::TimedOut(self.timeout))??.into_parts();
         let mut start = Vec::new();
         while start.len() < MAX_RESPONSE
             && let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await
@@ -82,35 +108,34 @@ impl Client {
         }
         Ok(Response::from_parts(head, start))
     }
-}
 
-/// Limits the whole of connecting. hyper's own timeout covers only the TCP handshake.
-#[derive(Clone)]
-struct Connector {
-    transport: Transport,
-    timeout: Duration,
-}
-
-impl tower_service::Service<Uri> for Connector {
-    type Response = <Transport as tower_service::Service<Uri>>::Response;
-    type Error = BoxError;
-    type Future = aftercommit_core::BoxFuture<'static, Result<Self::Response, BoxError>>;
-
-    fn poll_ready(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), BoxError>> {
-        self.transport.poll_ready(context).map_err(into_box)
+    async fn send_or_resend(&self, request: &Request<Bytes>) -> Result<Response<Incoming>, SendError> {
+        let began = Instant::now();
+        let error = match self.send_pooled(request).await {
+            Ok(response) => return Ok(response),
+            Err(error) if error.is_connect() => return Err(SendError::Connect(error.into())),
+            Err(error) => error,
+        };
+        let was_idle = opened_at(&error).is_some_and(|opened_at| opened_at < began);
+        if !was_idle || began.elapsed() > MAX_CLOSE_TIME {
+            return Err(SendError::Lost(error.into()));
+        }
+        // The pool's other connections may be closing too. If this fails to connect, the first request has still been sent.
+        let new_pool = Pool::new(&self.connector);
+        new_pool.send(request).await.map_err(|_| SendError::Lost(error.into()))
     }
 
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let limit = self.timeout;
-        let connecting = self.transport.call(uri);
-        Box::pin(async move {
-            let connected = timeout(limit, connecting).await;
-            connected.map_err(|_| format!("no connection within {limit:?}"))?.map_err(into_box)
-        })
+    fn send_pooled(&self, request: &Request<Bytes>) -> legacy::ResponseFuture {
+        let mut pool = self.pool.lock();
+        if pool.created_at.elapsed() > MAX_POOL_AGE {
+            *pool = Pool::new(&self.connector);
+        }
+        pool.send(request)
     }
 }
 
-/// The transport's error is already boxed if it has TLS.
-fn into_box(error: impl Into<BoxError>) -> BoxError {
-    error.into()
+fn opened_at(error: &Error) -> Option<Instant> {
+    let mut extras = Extensions::new();
+    error.connect_info()?.get_extras(&mut extras);
+    extras.get().map(|OpenedAt(at)| *at)
 }

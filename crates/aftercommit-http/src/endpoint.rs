@@ -1,23 +1,28 @@
 //! An endpoint's settings, and the lease handler that posts to it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{ConfigError, ConsumerName, Failure, Message};
+use aftercommit_inbox::driver::lease::Unreachable;
+use aftercommit_inbox::lease::CalleeId;
 use aftercommit_inbox::{Handled, InboxStore, Lease, LeaseHandler};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::client::Client;
+use crate::client::{Client, SendError};
+use crate::event::{Event, is_declared_opaque};
 use crate::redact::Secrets;
+use crate::response::Target;
 use crate::signature::{Key, SECRET_PREFIX};
-use crate::{request, response};
+use crate::{batch, request};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_mins(10);
@@ -26,9 +31,12 @@ const MAX_TIMEOUT: Duration = Duration::from_mins(10);
 const RESERVED: [&str; 4] = ["idempotency-key", "content-length", "transfer-encoding", "connection"];
 const RESERVED_PREFIXES: [&str; 3] = ["ce-", "webhook-", "aftercommit-"];
 
+/// Takes a body, and whether its message declares it as compressed or as something else than JSON.
+type Decoder = dyn Fn(&[u8], bool) -> Option<Vec<u8>> + Send + Sync;
+
 /// A URL that messages are posted to. It is a [`LeaseHandler`] for any store; the [crate's documentation](crate) has an example.
 ///
-/// Clones share their connections. `Display` shows the URL without its secrets.
+/// Clones share their connections, and their messages share batches. `Display` shows the URL without its secrets.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Endpoint {
@@ -38,6 +46,10 @@ pub struct Endpoint {
     keys: Vec<Key>,
     secrets: Secrets,
     client: Client,
+    /// Changes with every setting, because a batch has one set of them. `None` if it is [external](Self::external).
+    callee: Option<CalleeId>,
+    decoder: Option<Arc<Decoder>>,
+    has_batched_samples: bool,
 }
 
 impl Endpoint {
@@ -69,6 +81,9 @@ impl Endpoint {
             keys: Vec::new(),
             secrets,
             client: Client::new(url.scheme() == "https", DEFAULT_TIMEOUT)?,
+            callee: Some(CalleeId::unique()),
+            decoder: None,
+            has_batched_samples: false,
         };
         credentials
             .iter()
@@ -86,7 +101,7 @@ impl Endpoint {
             return Err(ConfigError::Invalid { what: "the request timeout", reason });
         }
         self.client = self.client.with_timeout(timeout);
-        Ok(self)
+        Ok(self.changed())
     }
 
     /// Signs each request by the Standard Webhooks specification. To rotate a secret, add both for a while.
@@ -97,7 +112,7 @@ impl Endpoint {
         let secret = secret.trim();
         self.keys.push(Key::parse(secret)?);
         self.secrets.add(secret.trim_start_matches(SECRET_PREFIX).trim_end_matches('='));
-        Ok(self)
+        Ok(self.changed())
     }
 
     /// Sets a header of every request, such as `Authorization`. Its value is treated as a secret.
@@ -118,7 +133,38 @@ impl Endpoint {
             .map_err(|_| invalid("remove the control characters from its value"))?;
         value.set_sensitive(true);
         self.headers.insert(name, value);
-        Ok(self)
+        Ok(self.changed())
+    }
+
+    /// States that the application makes an external call, such as a payment, outside the transaction of its inbox record.
+    ///
+    /// That record cannot exclude a concurrent duplicate then. So every request holds a lease, a redelivery waits for it, and the
+    /// messages are sent singly. Default: a first delivery takes no lease.
+    #[must_use]
+    pub fn external(self) -> Self {
+        Self { callee: None, ..self }
+    }
+
+    /// Posts the JSON that `decode` returns in place of a body. Its second argument is whether the message declares the body as
+    /// compressed, or as something else than JSON.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn decode_with(
+        self,
+        decode: impl Fn(&[u8], bool) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { decoder: Some(Arc::new(decode)), ..self }.changed()
+    }
+
+    /// Whether [`preview`](Self::preview) and [`post`](Self::post) use a batch of one, as a consumer that sends batches would.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn batch_samples(self, is_enabled: bool) -> Self {
+        Self { has_batched_samples: is_enabled, ..self }
+    }
+
+    fn changed(self) -> Self {
+        Self { callee: self.callee.map(|_| CalleeId::unique()), ..self }
     }
 
     /// Connects, and sends nothing.
@@ -130,7 +176,7 @@ impl Endpoint {
     /// Cancel safe.
     pub async fn check(&self) -> Result<(), Failure> {
         let connected = self.client.connect(self.uri.clone()).await;
-        connected.map_err(|error| response::not_connected(&self.name, &*error))
+        connected.map_err(|error| Failure::infrastructure(self.target().not_connected(&*error)))
     }
 
     /// Returns the names and values of the headers that a request would have, with the values of [`header`](Self::header) masked.
@@ -140,7 +186,8 @@ impl Endpoint {
             let text = value.to_str().ok().filter(|_| !value.is_sensitive());
             (name.to_string(), text.unwrap_or("***").to_owned())
         };
-        self.request(message, consumer, id).headers().iter().map(show).collect()
+        let request = self.sample_request(Event::new(message, consumer, id));
+        request.iter().flat_map(Request::headers).map(show).collect()
     }
 
     /// Posts a message once, without a lease or a look at the inbox. `consumer` and `id` identify its inbox record.
@@ -151,22 +198,71 @@ impl Endpoint {
     /// # Cancel safety
     /// A dropped request may still take effect.
     pub async fn post(&self, message: &Message, consumer: &ConsumerName, id: &str) -> Result<(), Failure> {
-        let result = self.client.send(self.request(message, consumer, id)).await;
-        response::decide(result, &self.name, &self.secrets)
+        self.send(self.sample_request(Event::new(message, consumer, id))?).await
+    }
+
+    async fn send(&self, request: Request<Bytes>) -> Result<(), Failure> {
+        let target = self.target();
+        match self.client.send(request).await {
+            Ok(response) => target.decide(&response),
+            Err(SendError::Lost(error)) => Err(target.lost(&*error)),
+            Err(SendError::TimedOut(limit)) => Err(target.timed_out(limit)),
+            Err(SendError::Connect(error)) => {
+                let endpoint = self.clone();
+                Err(Unreachable::failure(target.not_connected(&*error), move || {
+                    let endpoint = endpoint.clone();
+                    Box::pin(async move { endpoint.check().await })
+                }))
+            }
+        }
+    }
+
+    fn target(&self) -> Target<'_> {
+        Target { name: &self.name, secrets: &self.secrets, is_external: self.callee.is_none() }
+    }
+
+    fn sample_request(&self, event: Event<'_>) -> Result<Request<Bytes>, Failure> {
+        if self.has_batched_samples && self.callee.is_some() {
+            self.batch_request([event])
+        } else {
+            Ok(self.single_request(event))
+        }
+    }
+
+    fn single_request(&self, event: Event<'_>) -> Request<Bytes> {
+        let event = self.decoded(event);
+        self.signed(request::describe(&event), &event.key(), event.body.unwrap_or_default())
+    }
+
+    fn batch_request<'a>(
+        &self,
+        events: impl IntoIterator<Item = Event<'a>>,
+    ) -> Result<Request<Bytes>, Failure> {
+        let events = Vec::from_iter(events.into_iter().map(|event| self.decoded(event)));
+        let body = batch::body(&events)
+            .map_err(|error| Failure::poison("failed to write the batch").with_source(error))?;
+        let mut headers = request::trace_context();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(batch::CONTENT_TYPE));
+        Ok(self.signed(headers, &batch::key(&events), body.into()))
+    }
+
+    fn decoded<'a>(&self, event: Event<'a>) -> Event<'a> {
+        let Some((decode, body)) = self.decoder.as_ref().zip(event.body.as_ref()) else { return event };
+        match decode(body, is_declared_opaque(event.message)) {
+            Some(json) => event.decoded(json.into()),
+            None => event,
+        }
     }
 
     /// Each attempt has its own timestamp and signature.
-    fn request(&self, message: &Message, consumer: &ConsumerName, id: &str) -> Request<Bytes> {
-        let body = message.body.clone().unwrap_or_default();
-        let key = request::key(consumer, id);
+    fn signed(&self, mut headers: HeaderMap, key: &str, body: Bytes) -> Request<Bytes> {
         let timestamp = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let mut headers = request::describe(message, consumer, id);
         headers.extend(self.headers.clone());
         headers.insert(CONTENT_LENGTH, body.len().into());
         headers.insert("webhook-timestamp", timestamp.into());
-        let signatures = Vec::from_iter(self.keys.iter().map(|secret| secret.sign(&key, timestamp, &body)));
+        let signatures = Vec::from_iter(self.keys.iter().map(|secret| secret.sign(key, timestamp, &body)));
         for (name, text) in
-            [("webhook-id", &key), ("idempotency-key", &key), ("webhook-signature", &signatures.join(" "))]
+            [("webhook-id", key), ("idempotency-key", key), ("webhook-signature", &signatures.join(" "))]
         {
             // Percent-encoded and base64 text is always a valid value.
             if let Some(mut value) = HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()) {
@@ -191,8 +287,16 @@ fn basic_credentials(url: &Url) -> Option<String> {
 impl<S: InboxStore> LeaseHandler<S> for Endpoint {
     type Output = ();
 
+    fn callee(&self, _: &Message) -> Option<CalleeId> {
+        self.callee
+    }
+
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
-        self.post(lease.message(), lease.consumer(), lease.message_id().as_str()).await
+        self.send(self.single_request(Event::of(lease))).await
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        self.send(self.batch_request(leases.iter().map(Event::of))?).await
     }
 
     async fn complete(&self, _: &mut S::Connection, (): &(), _: &Message) -> Result<Handled, Failure> {

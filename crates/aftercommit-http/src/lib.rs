@@ -17,18 +17,24 @@
 //! ```
 //!
 //! The request is a CloudEvent in binary mode. Its header `webhook-id` has the consumer name and the message id, each percent-encoded,
-//! and separated by a colon. In the repository, `docs/guides/http.md` describes the application's side.
+//! and separated by a colon. With [`max_batch`](aftercommit_inbox::Consumer::max_batch), it is a batch of CloudEvents instead. In the
+//! repository, `docs/guides/http.md` describes the application's side.
 //!
 //! | Response | Result |
 //! |---|---|
 //! | 2xx | Success |
-//! | 400, 413, 415, 422 | A dead letter |
+//! | 400, 413, 415, 422 | A dead letter, unless a series of them opens the circuit breaker |
 //! | 429 | A retry that spends no attempt |
-//! | Any other status, a timeout or a lost connection | A transient failure |
-//! | No connection | Consumption pauses until there is one |
+//! | 502, 504, a timeout or a lost connection | A transient failure, unless the inbox record exists |
+//! | Any other status | A transient failure |
+//! | No connection | The instance leaves its source until there is one |
 
+mod batch;
 mod client;
+mod connector;
 mod endpoint;
+mod event;
+mod html;
 mod redact;
 mod request;
 mod response;

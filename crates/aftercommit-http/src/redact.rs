@@ -36,11 +36,18 @@ impl Secrets {
         let credentials = url.password().unwrap_or(url.username());
         let pairs = url.query().into_iter().flat_map(|query| query.split('&'));
         let values = pairs.map(|pair| pair.split_once('=').map_or(pair, |(_, value)| value));
+        values.chain([credentials]).for_each(|encoded| self.add_encoded(encoded));
+        self.add_path(url);
+    }
+
+    pub(crate) fn add_path(&mut self, url: &Url) {
         let tokens = url.path().split('/').filter(|segment| segment.len() >= MIN_PATH_TOKEN);
-        for encoded in values.chain(tokens).chain([credentials]) {
-            self.add(encoded);
-            self.add(&percent_decode_str(encoded).decode_utf8_lossy());
-        }
+        tokens.for_each(|encoded| self.add_encoded(encoded));
+    }
+
+    fn add_encoded(&mut self, encoded: &str) {
+        self.add(encoded);
+        self.add(&percent_decode_str(encoded).decode_utf8_lossy());
     }
 
     pub(crate) fn redact(&self, text: &str) -> String {

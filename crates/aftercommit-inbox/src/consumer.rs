@@ -158,10 +158,15 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// A message is acknowledged only when its record is found, and is durable.
     ///
-    /// - After a success without the record, the consumer looks for it for 10 s, and then [pauses](crate::control) all instances. The
-    ///   call is not repeated until an operator resumes them.
-    /// - After a crash, the deadline or [`NoResponse`](crate::lease::NoResponse), an existing record counts as a success.
+    /// - After a success without the record, the consumer looks for it for 10 s. The message then becomes a dead letter of the class
+    ///   [unverified](aftercommit_core::FailureClass::Unverified), and its call is repeated only if an operator forces a replay. Three
+    ///   such calls without a success between them [pause](crate::control) all instances.
+    /// - After a crash, the deadline, a restart of the database or [`NoResponse`](crate::lease::NoResponse), an existing record counts
+    ///   as a success.
     /// - After any other failure, a record may have been committed without the work. The message becomes a dead letter.
+    ///
+    /// A handler that names its [callee](LeaseHandler::callee) takes no lease for a first delivery, and can send
+    /// [batches](Self::max_batch).
     ///
     /// The subscription must keep its [failures in the database](aftercommit_core::Subscription::failures_in_database). The handler
     /// returns an infrastructure failure only if it has sent nothing, and has no [writes](LeaseHandler::complete) of its own.
@@ -327,6 +332,8 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// A batch commits early after 100 ms and at shutdown. A deadlock, a serialization failure or a lock wait of
     /// [`BATCH_LOCK_TIMEOUT`](crate::store::BATCH_LOCK_TIMEOUT) reduces the batch size, which then recovers gradually.
+    ///
+    /// In a [verified](Self::verified) consumer, it is the maximum number of messages per call. A failed call is halved.
     #[must_use]
     pub const fn max_batch(mut self, messages: usize) -> Self {
         self.settings.max_batch = messages;

@@ -73,10 +73,6 @@ impl PauseRequests {
         self.0.borrow().any()
     }
 
-    pub(crate) fn is_by_operator(&self) -> bool {
-        self.0.borrow().by_operator
-    }
-
     /// Cancel safe.
     pub(crate) async fn until(&self, is_paused: bool) {
         // Cannot fail: `self` holds the sender.

@@ -66,8 +66,10 @@ pub mod function {
 pub mod lease {
     pub use crate::lease::handler::Leased;
     pub use crate::lease::router::RouteOutput;
-    pub use crate::lease::store::{Acquisition, LeaseKey, NotHeld};
-    pub use crate::lease::verifying::{NoResponse, RECORD_WAIT};
+    pub use crate::lease::store::{
+        Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall, UNVERIFIED,
+    };
+    pub use crate::lease::verifying::{NoResponse, RECORD_WAIT, Refused, Unreachable};
 }
 
 /// Inspects, replays and discards dead letters.

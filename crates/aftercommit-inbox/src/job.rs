@@ -8,6 +8,7 @@ use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, M
 use bytes::Bytes;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::early::event::Early;
@@ -54,6 +55,7 @@ pub(crate) struct Admission {
 pub(crate) enum Verdict {
     Applied,
     Rejected,
+    /// It has an inbox record, which is durable.
     Duplicate,
     /// Claimed, and found by the handler to be a duplicate.
     HandlerDuplicate,
@@ -162,6 +164,8 @@ pub(crate) struct Failed {
     pub(crate) recorded: Option<Box<Failures>>,
     /// It spends an attempt only because the source is quiet.
     pub(crate) is_provisional: bool,
+    /// Set for a [refusal](crate::failures::refusals) that no success has confirmed.
+    pub(crate) breaker_opened: Option<oneshot::Receiver<()>>,
 }
 
 impl Failed {
@@ -175,6 +179,7 @@ impl Failed {
             returned: None,
             recorded: None,
             is_provisional: false,
+            breaker_opened: None,
         }
     }
 

@@ -1,10 +1,11 @@
 //! A lane: a task that executes one batch at a time.
 //!
 //! The [scheduler](crate::scheduler) chooses the batch, and [`decide`](crate::decide) what follows a failure. In between,
-//! [`prepare`](mod@prepare) groups the deliveries by id, [`crash_loop`] guards the redelivered ones, [`execute`] or [`leased`] runs
-//! them on the lane's [`connection`], and [`settle`] acts on each verdict.
+//! [`prepare`](mod@prepare) groups the deliveries by id, [`crash_loop`] guards the redelivered ones, [`execute`], [`leased`] or
+//! [`verified`] runs them on the lane's [`connection`], and [`settle`] acts on each verdict.
 
 pub(crate) mod batch_size;
+mod calls;
 pub(crate) mod connection;
 pub(crate) mod context;
 mod crash_loop;
@@ -13,7 +14,10 @@ mod former_ids;
 pub(crate) mod generated_id;
 pub(crate) mod identify;
 mod leased;
+pub(crate) mod lookups;
+pub(crate) mod missing_records;
 mod other_routes;
+pub(crate) mod outage;
 mod plan;
 mod prepare;
 mod quiet;
@@ -24,24 +28,22 @@ pub(crate) mod sessions;
 mod settle;
 pub(crate) mod shared_completion;
 pub(crate) mod transaction;
-pub(crate) mod verified;
+mod verified;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::MessageId;
-use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::driver::inert;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::connection::Connection;
 use self::context::Context;
 use self::crash_loop::Isolation;
+use self::lookups::LookupAhead;
+use self::outage::Outage;
 use self::prepare::begin;
-use crate::backoff::outage_backoff;
 use crate::handler::mode::Mode;
-use crate::health::gate::Paused;
-use crate::job::{Failed, Job, PreparedBatch};
+use crate::job::{Job, PreparedBatch};
 use crate::lease::heartbeat::Held;
 use crate::scheduler::Scheduler;
 
@@ -56,8 +58,7 @@ pub(crate) struct Lane {
     context: Arc<Context>,
     mode: Arc<Mode>,
     connection: Connection,
-    /// Set from an infrastructure failure until its message has another result, with the number of reruns.
-    outage: Option<(Paused, u32)>,
+    outage: Option<Outage>,
     /// In lease mode, the lease of the current message.
     held: Option<Held>,
     /// In lease mode, the job that needs a new lease after an infrastructure failure.
@@ -72,8 +73,9 @@ pub(crate) struct Lane {
     take_limit: usize,
     /// Whether the current batch is one message that needed no lookup before its claim, so that the next is likely the same.
     is_single: bool,
-    /// The message that was taken in order to [claim it ahead](Connection::transact).
+    /// The message that was taken in order to [claim it ahead](Connection::transact), or to look it up ahead.
     next: Option<PreparedBatch>,
+    lookup_ahead: Option<LookupAhead>,
 }
 
 impl Lane {
@@ -92,6 +94,7 @@ impl Lane {
             take_limit: usize::MAX,
             is_single: false,
             next: None,
+            lookup_ahead: None,
         }
     }
 
@@ -161,17 +164,13 @@ impl Lane {
         self.wait(jobs, limiter.acquire(permits)).await
     }
 
-    /// Pauses consumption after an infrastructure failure, and returns the backoff. The lane keeps its jobs, and so their keys' order.
-    fn pause_for_infrastructure(&mut self, failed: &Failed) -> Duration {
-        let Context { consumer, health, metrics, handler_gate, policy, .. } = &*self.context;
-        tracing::warn!(%consumer, lane = self.index, error = %inert(&failed.error), "the handler reports an infrastructure failure; pausing consumption");
-        health.record_error(&failed.error);
-        if self.outage.is_none() {
-            metrics.pauses.increment(1);
-        }
-        let reruns = self.outage.as_ref().map_or(0, |(_, reruns)| reruns.saturating_add(1));
-        self.outage = Some((handler_gate.pause(&readable(&failed.error, MAX_ERROR)), reruns));
-        outage_backoff(reruns).max(policy.named_delay(failed).unwrap_or_default())
+    /// Returns the message that was taken ahead to the scheduler.
+    fn put_back_next(&mut self) {
+        let Some(batch) = self.next.take() else { return };
+        let context = &*self.context;
+        context.metrics.lost(batch.lost);
+        context.dispatch.put_back(batch.jobs.into_iter().flat_map(|job| job.deliveries).collect());
+        context.dispatch.update(|scheduler, now| scheduler.leave(&batch.ids, now));
     }
 
     /// Waits after a handler's failure. A crash meanwhile is not the message's fault.

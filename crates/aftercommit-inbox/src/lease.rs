@@ -27,21 +27,45 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use completion::Leasing;
 pub use handler::{LeaseHandler, leased};
 pub use router::LeaseRouter;
-pub(crate) use store::{Acquisition, LeaseKey, LeaseStore, NotHeld, new_token};
-pub use verifying::Throttled;
-pub(crate) use verifying::{NoResponse, RECORD_WAIT};
+pub(crate) use store::{
+    Acquisition, LeaseKey, LeaseStore, Lookup, LookupRequest, NotHeld, PastCall, new_token,
+};
+pub use verifying::{CalleeId, Throttled};
+pub(crate) use verifying::{NoResponse, RECORD_WAIT, Refused, Unreachable};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]
 pub struct Lease {
     pub(crate) key: Arc<LeaseKey>,
-    pub(crate) attempt: u32,
+    pub(crate) attempt: Attempt,
     pub(crate) idempotency_key: MessageId,
     message: Arc<Message>,
-    valid_until: watch::Receiver<Instant>,
+    /// `None` if the call [needs no lease](LeaseHandler::callee).
+    valid_until: Option<watch::Receiver<Instant>>,
+}
+
+/// What is known about a call before it begins.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    pub(crate) number: u32,
+    pub(crate) may_have_run: bool,
+    pub(crate) is_last: bool,
 }
 
 impl Lease {
+    /// Describes a first delivery to a callee whose claim excludes every other. The database has no row for it.
+    pub(crate) fn unrecorded(
+        consumer: ConsumerName,
+        id: MessageId,
+        message: Arc<Message>,
+        is_last: bool,
+    ) -> Self {
+        let key = Arc::new(LeaseKey { consumer, id: id.clone(), token: String::new() });
+        // Such a call leaves no trace if its process crashes.
+        let attempt = Attempt { number: 1, may_have_run: true, is_last };
+        Self { key, attempt, idempotency_key: id, message, valid_until: None }
+    }
+
     /// A UUID that is derived from the [consumer](Self::consumer) and the [message id](Self::message_id). It is the same on every
     /// attempt, so pass it to the external system, which can then drop repeats.
     ///
@@ -64,7 +88,8 @@ impl Lease {
         &self.key.consumer
     }
 
-    /// The fencing token. It differs on every attempt, so it is not an idempotency key.
+    /// The fencing token. It differs on every attempt, so it is not an idempotency key. It is empty for a call that
+    /// [needs no lease](LeaseHandler::callee).
     #[must_use]
     pub fn token(&self) -> &str {
         &self.key.token
@@ -73,13 +98,20 @@ impl Lease {
     /// How often the message has been leased, from 1. Crashes count as well as failures.
     #[must_use]
     pub const fn attempt(&self) -> u32 {
-        self.attempt
+        self.attempt.number
+    }
+
+    /// Whether a transient failure would spend the retry policy's last attempt. One that the circuit breaker does not count spends
+    /// none, so the last attempt can repeat.
+    #[must_use]
+    pub const fn is_last_attempt(&self) -> bool {
+        self.attempt.is_last
     }
 
     /// Whether an earlier attempt may have had its effect.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
-        self.attempt > 1
+        self.attempt.may_have_run
     }
 
     /// The message.
@@ -94,7 +126,7 @@ impl Lease {
     /// process was merely too busy to renew. A success is committed only if no instance has taken over.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        Instant::now() >= *self.valid_until.borrow()
+        self.valid_until.as_ref().is_some_and(|until| Instant::now() >= *until.borrow())
     }
 
     /// Waits until [`is_lost`](Self::is_lost).
@@ -102,7 +134,7 @@ impl Lease {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn lost(&self) {
-        let mut valid_until = self.valid_until.clone();
+        let Some(mut valid_until) = self.valid_until.clone() else { return std::future::pending().await };
         while !self.is_lost() {
             let deadline = *valid_until.borrow_and_update();
             if let Ok(Err(_heartbeat_ended)) = timeout_at(deadline, valid_until.changed()).await {
@@ -116,7 +148,7 @@ impl std::fmt::Debug for Lease {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Lease")
             .field("key", &self.key)
-            .field("attempt", &self.attempt)
+            .field("attempt", &self.attempt.number)
             .finish_non_exhaustive()
     }
 }

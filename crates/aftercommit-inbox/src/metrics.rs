@@ -110,8 +110,13 @@ impl Metrics {
             labels.push((key, value.to_owned()));
             counter!(name, &labels)
         };
-        let classes =
-            [FailureClass::Transient, FailureClass::Poison, FailureClass::Invariant, FailureClass::Crash];
+        let classes = [
+            FailureClass::Transient,
+            FailureClass::Poison,
+            FailureClass::Invariant,
+            FailureClass::Crash,
+            FailureClass::Unverified,
+        ];
         let faults = [
             Fault::Conflict,
             Fault::Unavailable,

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use aftercommit_core::driver::DeliveryId;
 use aftercommit_core::{Capabilities, Delivery, Message, MessageId, RetryPolicy};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::breaker::Breaker;
@@ -321,6 +322,11 @@ impl Scheduler {
     /// Records a failure that may be an outage, and returns whether it spends an attempt.
     pub(crate) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
         self.breaker.record_failure(job, error, now)
+    }
+
+    /// See [`Breaker::await_opening`].
+    pub(crate) fn await_open_breaker(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.breaker.await_opening()
     }
 
     /// Records a failure that spends an attempt because the source is quiet.

@@ -162,7 +162,7 @@ impl Settings {
         if let Some(deadline) = self.deadline.filter(|_| is_leased && !self.is_shutdown_set) {
             self.shutdown = self.shutdown.max(deadline.min(MAX_LEASE) + COMPLETION_TIME);
         }
-        if let Some(limit) = self.rate_limit.filter(|_| !is_leased) {
+        if let Some(limit) = self.rate_limit {
             self.max_batch = self.max_batch.min(limit.messages_in(Duration::from_secs(1)));
         }
     }
@@ -187,9 +187,9 @@ impl Settings {
     }
 
     /// Like [`sizes`](Self::sizes), for lease mode.
-    pub(crate) fn lease_sizes(&self, prefetch: Option<u16>) -> Result<Sizes, ConfigError> {
+    pub(crate) fn lease_sizes(&self, is_verified: bool, prefetch: Option<u16>) -> Result<Sizes, ConfigError> {
         self.check()?;
-        self.check_lease()?;
+        self.check_lease(is_verified)?;
         self.with_prefetch(self.lanes.unwrap_or(LEASE_LANES), PREFETCH_PER_LEASE_LANE, prefetch)
     }
 
@@ -226,11 +226,14 @@ impl Settings {
         }
     }
 
-    fn check_lease(&self) -> Result<(), ConfigError> {
+    fn check_lease(&self, is_verified: bool) -> Result<(), ConfigError> {
         let (what, reason) = if !(MIN_LEASE..=MAX_LEASE).contains(&self.lease) {
             ("the lease duration", format!("{:?} is out of range; use 100 ms to 24 hours", self.lease))
-        } else if self.max_batch > 1 {
-            ("max batch", "lease mode handles each message separately; set lanes for concurrency".to_owned())
+        } else if self.max_batch > 1 && !is_verified {
+            (
+                "max batch",
+                "in lease mode, only a verified consumer sends batches; set lanes for concurrency".to_owned(),
+            )
         } else if self.ids.missing == MissingId::GENERATE {
             let reason = "a generated id changes on redelivery, so it can be neither leased nor used as an idempotency key; \
                 derive the id from the message with IdSource";
@@ -298,9 +301,9 @@ mod tests {
     #[test]
     fn lease_mode_sizes_its_lanes_and_refuses_unsupported_settings() {
         let default = Settings::default;
-        assert_eq!(default().lease_sizes(None), Ok(Sizes { lanes: 16, prefetch: 80 }));
+        assert_eq!(default().lease_sizes(false, None), Ok(Sizes { lanes: 16, prefetch: 80 }));
         assert_eq!(
-            Settings { lanes: Some(200), ..default() }.lease_sizes(None),
+            Settings { lanes: Some(200), ..default() }.lease_sizes(false, None),
             Ok(Sizes { lanes: 200, prefetch: 1000 })
         );
         for (settings, named) in [
@@ -316,7 +319,7 @@ mod tests {
             ),
             (Settings { lanes: Some(usize::MAX), ..default() }, "prefetch"),
         ] {
-            let error = settings.lease_sizes(None).unwrap_err().to_string();
+            let error = settings.lease_sizes(false, None).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }

@@ -289,6 +289,13 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
 
     /// Whether anything needs this part decoded.
     pub fn decodes(&self, part: &Part) -> bool {
+        // A registry has no other use in a file that posts.
+        if *part == Part::Body
+            && self.decoder.has_registry()
+            && self.routes.iter().any(|route| route.is_posted)
+        {
+            return true;
+        }
         let parameters = self.routes.iter().flat_map(|route| &route.parameters);
         let parameters = parameters
             .filter(|it| it.kind != Kind::Bytes || it.encoding.is_some() || it.source.pointer.is_some());

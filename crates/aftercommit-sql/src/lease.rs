@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld, UNVERIFIED};
 use sqlx::{FromRow, Row};
 
 use crate::clock::Clock;
 use crate::syntax::{Dialect, list};
+use crate::verifying::is_unverified;
 
 const MESSAGE: &str = "consumer_name = $1 AND message_id = $2";
 
@@ -30,16 +31,14 @@ impl Statements {
         let end = (clock.plus_seconds)("$4");
         let wanted = wanted(rows);
         let record = find("1", "messages");
-        let lease = |column: &str| find(column, "leases");
         let update = |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3");
         Self {
-            // The second condition spares the callers that poll a live lease from locking its row.
             acquire: format!(
                 "{wanted} INSERT INTO {{leases}} AS l (consumer_name, message_id, token, expires_at, has_bare_key) \
-                 SELECT consumer, id, own, {end}, false FROM w WHERE {record} IS NULL AND coalesce({} <= {now}, true) \
+                 SELECT consumer, id, own, {end}, false FROM w WHERE {record} IS NULL AND {} \
                  ON CONFLICT (consumer_name, message_id) DO UPDATE SET attempts = l.attempts + 1, taken_from = l.token, \
                  token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}",
-                lease("expires_at")
+                is_available(now)
             ),
             status: format!("{wanted} {}", status(clock, &record)),
             renew: update(&format!("expires_at = {end}")) + " RETURNING 1",
@@ -85,6 +84,12 @@ fn wanted(rows: &str) -> String {
 /// A column of the row of message `w`. A scalar subquery is always one index lookup per row. A join could read all rows of the consumer.
 pub(crate) fn find(column: &str, table: &str) -> String {
     format!("(SELECT {column} FROM {{{table}}} WHERE consumer_name = w.consumer AND message_id = w.id)")
+}
+
+/// Whether the lease of message `w` can be granted. It also spares the callers that poll a live lease from locking its row.
+pub(crate) fn is_available(now: &str) -> String {
+    let has_ended = format!("expires_at <= {now} AND NOT ({})", is_unverified());
+    format!("coalesce({}, true)", find(&has_ended, "leases"))
 }
 
 /// A query for the [`Status`] of each row of `w`. `record` finds its inbox record.
@@ -150,7 +155,13 @@ fn acquisition(status: Status, own_token: &str) -> Acquisition {
         };
     }
     let remaining = status.seconds_left.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    Acquisition::InFlight { remaining: remaining.unwrap_or_default() }
+    let remaining = remaining.unwrap_or_default();
+    let is_unverified = status.token.is_some_and(|token| token.ends_with(UNVERIFIED));
+    if is_unverified && remaining.is_zero() {
+        Acquisition::Unverified
+    } else {
+        Acquisition::InFlight { remaining }
+    }
 }
 
 pub(crate) fn not_held(status: Status) -> NotHeld {

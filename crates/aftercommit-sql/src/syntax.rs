@@ -21,6 +21,8 @@ pub(crate) struct Dialect {
     pub(crate) any_of: Option<fn(&str) -> String>,
     /// The function that returns the smallest of its arguments.
     pub(crate) least: &'static str,
+    /// A text that changes when the server restarts or fails over. It needs no privilege.
+    pub(crate) server_run: &'static str,
     pub(crate) for_update: &'static str,
     pub(crate) for_update_skip_locked: &'static str,
     /// PostgreSQL and SQLite agree on the syntax that the methods return.

@@ -1,51 +1,95 @@
 //! The SQL of verified consumers, for every database.
 
-use std::collections::HashSet;
-use std::time::Duration;
-
-use aftercommit_core::StoreError;
-use aftercommit_inbox::driver::lease::LeaseKey;
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::driver::lease::{Lookup, LookupRequest, PastCall, UNVERIFIED};
+use aftercommit_inbox::driver::store::InboxRecord;
 
 use crate::durability::own_write;
-use crate::executor::{Durability, Executor};
+use crate::executor::{Dialect, Durability, Executor, Row, list, or_null};
 use crate::lease::complete_all;
 
-async fn sync(db: &mut dyn Executor, sql: &str) -> Result<(), StoreError> {
-    const CALL: &str = "confirming that the application's inbox records are durable";
-    db.write(CALL, sql, &[]).await?;
-    db.commit(CALL, Durability::Full).await
+/// The first column of a lookup's rows.
+const SERVER_RUN: i64 = 0;
+const RECORD: i64 = 1;
+const LEASE: i64 = 2;
+
+/// A condition on a row of the leases, which is never NULL.
+pub(crate) fn is_unverified() -> String {
+    format!("coalesce(token, '') LIKE '%{UNVERIFIED}'")
 }
 
-pub(crate) async fn sync_records(db: &mut dyn Executor) -> Result<(), StoreError> {
-    sync(db, &own_write()).await
-}
-
-pub(crate) async fn verify(db: &mut dyn Executor, keys: &[&LeaseKey]) -> Result<Vec<bool>, StoreError> {
-    let Some(first) = keys.first() else { return Ok(Vec::new()) };
-    let dialect = db.dialect();
-    let sql = dialect.select_recorded(&first.consumer, &Vec::from_iter(keys.iter().map(|key| &key.id)));
-    let rows = db.read("looking up the application's inbox records", &sql).await?;
-    let found = HashSet::<&str>::from_iter(rows.iter().filter_map(|row| row.text(0)));
-    let recorded = Vec::from_iter(keys.iter().copied().filter(|key| found.contains(key.id.as_str())));
-    if !recorded.is_empty() {
-        sync(db, &format!("{}; {}", own_write(), complete_all(dialect, &recorded))).await?;
-    }
-    Ok(keys.iter().map(|key| found.contains(key.id.as_str())).collect())
-}
-
-pub(crate) async fn replace_token(
+/// The records are read in the transaction of the durable write, so that no crash in between can undo one unnoticed.
+pub(crate) async fn look_up(
     db: &mut dyn Executor,
-    key: &LeaseKey,
-    token: &str,
-    duration: Duration,
+    request: &LookupRequest<'_>,
+) -> Result<Lookup, StoreError> {
+    const CALL: &str = "looking up the application's inbox records";
+    let dialect = db.dialect();
+    let query = lookup_query(dialect, request);
+    if !request.is_durable {
+        return Ok(decode(&db.read(CALL, &query).await?));
+    }
+    let lookup = decode(&db.write(CALL, &format!("{query}; {}", own_write()), &[]).await?);
+    let completed =
+        Vec::from_iter(request.leases.iter().copied().filter(|key| lookup.records.contains_key(&key.id)));
+    if !completed.is_empty() {
+        db.write(CALL, &complete_all(dialect, &completed), &[]).await?;
+    }
+    db.commit(CALL, Durability::Full).await?;
+    Ok(lookup)
+}
+
+fn lookup_query(dialect: &Dialect, request: &LookupRequest<'_>) -> String {
+    let server_run = format!("SELECT {SERVER_RUN}, {}", dialect.server_run);
+    if request.ids.is_empty() {
+        return server_run;
+    }
+    let messages = dialect.of_messages(request.consumer, &request.ids);
+    format!(
+        "{server_run}; SELECT {RECORD}, message_id, event_type FROM {{messages}} WHERE {messages} AND {} IS NOT NULL; \
+         SELECT {LEASE}, message_id FROM {{leases}} WHERE {messages}",
+        dialect.record()
+    )
+}
+
+fn decode(rows: &[Row]) -> Lookup {
+    let mut lookup = Lookup::default();
+    for row in rows {
+        match (row.int(0), MessageId::new(row.string(1))) {
+            (Some(SERVER_RUN), _) => lookup.server_run = row.string(1),
+            (Some(RECORD), Ok(id)) => {
+                drop(lookup.records.insert(id.clone(), InboxRecord::new(id, row.text(2))))
+            }
+            (Some(LEASE), Ok(id)) => drop(lookup.leased.insert(id)),
+            _ => {}
+        }
+    }
+    lookup
+}
+
+pub(crate) async fn record_call(
+    db: &mut dyn Executor,
+    consumer: &ConsumerName,
+    ids: &[&MessageId],
+    call: &PastCall,
 ) -> Result<(), StoreError> {
     let dialect = db.dialect();
+    let consumer = (dialect.text)(consumer.as_str());
+    let token = or_null(call.unverified_token.as_deref().map(dialect.text));
+    let end = dialect.clock.after(call.wait);
+    let rows =
+        ids.iter().map(|id| format!("({consumer}, {}, {token}, {end}, false)", (dialect.text)(id.as_str())));
+    let changes = if call.unverified_token.is_some() {
+        format!("token = {token}, expires_at = {end}")
+    } else {
+        format!(
+            "expires_at = CASE WHEN {{leases}}.token IS NULL AND {{leases}}.expires_at < {end} THEN {end} ELSE {{leases}}.expires_at END"
+        )
+    };
     let sql = format!(
-        "UPDATE {{leases}} SET token = {}, expires_at = {} WHERE {} AND token = {}",
-        (dialect.text)(token),
-        dialect.clock.after(duration),
-        dialect.of_messages(&key.consumer, &[&key.id]),
-        (dialect.text)(&key.token),
+        "INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at, has_bare_key) VALUES {} {} {changes}",
+        list(rows),
+        dialect.on_duplicate("consumer_name, message_id")
     );
-    db.autocommit("replacing a lease's token", &sql, Durability::Full).await.map(drop)
+    db.autocommit("recording a call without an inbox record", &sql, Durability::Full).await.map(drop)
 }

@@ -90,6 +90,7 @@ impl Database {
         server.is_available = is_available;
         if !is_available {
             server.close_all();
+            server.engine.restarts += 1;
         }
     }
 

@@ -19,6 +19,8 @@ pub enum Edit {
     Clear,
     /// Inserts inbox records.
     InsertRecords(ConsumerName, Vec<MessageId>),
+    /// Deletes an inbox record, as a crash does with an asynchronous commit.
+    DeleteRecord(ConsumerName, MessageId),
     /// Moves the times of inbox records, counters, message leases, heartbeats and retention into the past.
     Age(Duration),
     /// Moves the recorded activity into the past, by whole minutes.
@@ -72,6 +74,9 @@ fn apply(db: &mut Engine, edit: &Edit) -> Executed {
             let row = RecordRow { processed_at: now, record: id.clone().into() };
             db.records.put(&(consumer.clone(), id.clone()), row)
         }),
+        Edit::DeleteRecord(ref consumer, ref id) => {
+            db.records.delete(&(consumer.clone(), id.clone())).map(drop)
+        }
         Edit::Age(time) => age(db, time),
         Edit::AgeActivity(time) => {
             let rows = Vec::from_iter(db.activity.iter().map(|(key, row)| (key.clone(), row.clone())));

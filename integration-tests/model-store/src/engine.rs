@@ -149,6 +149,8 @@ pub(crate) struct Engine {
     pub(crate) observer: Option<Box<dyn Fn(ClientId, Change) + Send + Sync>>,
     /// The connections that have released locks since the server last resumed their waiters.
     pub(crate) released: Vec<ConnectionId>,
+    /// How often the server has become unavailable.
+    pub(crate) restarts: u32,
     execution: Execution,
     timestamp: Option<OffsetDateTime>,
 }

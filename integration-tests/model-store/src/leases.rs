@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::LeaseStore;
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall};
 use aftercommit_inbox::driver::store::CLAIM_LOCK_TIMEOUT;
 use async_trait::async_trait;
 
@@ -26,7 +26,8 @@ fn holder(key: &LeaseKey) -> Holder {
 fn available(db: &Engine, wanted: &[Holder]) -> Vec<Holder> {
     let mut available = wanted.to_vec();
     available.retain(|(key, _)| {
-        !db.records.contains(key) && db.leases.get(key).is_none_or(|lease| lease.expires_at <= db.now())
+        let has_ended = |lease: &LeaseRow| lease.expires_at <= db.now() && !lease.is_unverified();
+        !db.records.contains(key) && db.leases.get(key).is_none_or(has_ended)
     });
     available.sort();
     available
@@ -50,6 +51,7 @@ fn status(db: &Engine, (key, token): &Holder) -> Acquisition {
             taken_from: lease.taken_from.clone(),
             has_bare_key: false,
         },
+        Some(lease) if lease.is_unverified() && lease.expires_at <= db.now() => Acquisition::Unverified,
         lease => Acquisition::InFlight {
             remaining: lease.map_or(Duration::ZERO, |lease| db.until(lease.expires_at)),
         },
@@ -141,48 +143,60 @@ impl LeaseStore for ModelStore {
         Ok(true)
     }
 
-    async fn verify_records(
+    async fn look_up(
         &self,
         session: &mut ModelSession,
-        keys: &[&LeaseKey],
-    ) -> Result<Vec<bool>, StoreError> {
-        let holders = Vec::from_iter(keys.iter().copied().map(holder));
-        let verify = move |db: &mut Engine| {
-            let mut found = Vec::new();
+        request: &LookupRequest<'_>,
+    ) -> Result<Lookup, StoreError> {
+        let keys = Vec::from_iter(request.ids.iter().map(|&id| (request.consumer.clone(), id.clone())));
+        let holders = Vec::from_iter(request.leases.iter().copied().map(holder));
+        let look_up = move |db: &mut Engine| {
+            let mut lookup = Lookup::default();
+            lookup.server_run = db.restarts.to_string();
+            for key @ (_, id) in &keys {
+                lookup.records.extend(db.records.get(key).map(|row| (id.clone(), row.record.clone())));
+                lookup.leased.extend(db.leases.contains(key).then(|| id.clone()));
+            }
             for holder in &holders {
-                let is_recorded = db.records.contains(&holder.0);
-                if is_recorded {
+                if db.records.contains(&holder.0) {
                     // A lease that was taken over stays.
                     let _ = complete(db, holder)?;
                 }
-                found.push(is_recorded);
             }
-            Ok(found)
+            Ok(lookup)
         };
-        session.autocommit("syncing verified records", verify).await
+        let name = if request.is_durable { "syncing verified records" } else { "looking up records" };
+        session.autocommit(name, look_up).await
     }
 
-    async fn sync_records(&self, session: &mut ModelSession) -> Result<(), StoreError> {
-        session.autocommit("syncing verified records", |_| Ok(())).await
-    }
-
-    async fn replace_token(
+    async fn record_call(
         &self,
         session: &mut ModelSession,
-        key: &LeaseKey,
-        token: &str,
-        duration: Duration,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        call: &PastCall,
     ) -> Result<(), StoreError> {
-        let (key, former) = holder(key);
-        let token = Some(token.to_owned());
-        let replace = move |db: &mut Engine| {
-            let end = db.after(duration);
-            let change = |lease: &mut LeaseRow| {
-                lease.token.clone_from(&token);
-                lease.expires_at = end;
+        let keys = Vec::from_iter(ids.iter().map(|&id| (consumer.clone(), id.clone())));
+        let PastCall { wait, unverified_token: token } = call.clone();
+        let record = move |db: &mut Engine| {
+            let expires_at = db.after(wait);
+            let new = LeaseRow {
+                attempts: 1,
+                token: token.clone(),
+                taken_from: None,
+                acquired_at: db.now(),
+                expires_at,
             };
-            db.leases.update_if(&key, |lease| lease.token == former, change).map(drop)
+            let change = |lease: &mut LeaseRow| {
+                if token.is_some() {
+                    lease.token.clone_from(&token);
+                    lease.expires_at = expires_at;
+                } else if lease.token.is_none() {
+                    lease.expires_at = lease.expires_at.max(expires_at);
+                }
+            };
+            keys.iter().try_for_each(|key| db.leases.upsert(key, new.clone(), change))
         };
-        session.autocommit("replacing a lease's token", replace).await
+        session.autocommit("recording a call", record).await
     }
 }

@@ -7,6 +7,7 @@ use aftercommit_core::{ConsumerName, FailureClass, MessageId};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::dead_letters::HistoryItem;
 use aftercommit_inbox::driver::failures::{KeyId, Scope, Trigger};
+use aftercommit_inbox::driver::lease::UNVERIFIED;
 use aftercommit_inbox::driver::store::InboxRecord;
 use bytes::Bytes;
 use time::OffsetDateTime;
@@ -44,6 +45,10 @@ pub(crate) struct LeaseRow {
 impl LeaseRow {
     pub(crate) fn is_live(&self, now: OffsetDateTime) -> bool {
         self.token.is_some() && self.expires_at > now
+    }
+
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.token.as_ref().is_some_and(|token| token.ends_with(UNVERIFIED))
     }
 }
 

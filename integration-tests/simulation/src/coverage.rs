@@ -23,6 +23,7 @@ const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
     ("a batch handler", |it, _| it.mode == Mode::BatchHandler),
     ("leases", |it, _| it.mode == Mode::Leased),
     ("verified calls", |it, _| it.is_verified()),
+    ("verified batches", |it, _| it.sends_batches()),
     ("failures at the broker", |it, _| it.storage == Storage::Broker),
     ("failures in the database", |it, _| it.storage == Storage::Database),
     ("blocking keys", |it, _| it.blocking == Blocking::Retries),

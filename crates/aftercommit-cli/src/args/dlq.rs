@@ -210,6 +210,8 @@ enum Class {
     Invariant,
     /// The process crashed repeatedly while handling the message
     Crash,
+    /// The application reported success without an inbox record, so its work may have been done
+    Unverified,
 }
 
 impl From<Class> for FailureClass {
@@ -219,6 +221,7 @@ impl From<Class> for FailureClass {
             Class::Poison => Self::Poison,
             Class::Invariant => Self::Invariant,
             Class::Crash => Self::Crash,
+            Class::Unverified => Self::Unverified,
         }
     }
 }
@@ -332,7 +335,8 @@ pub(crate) struct ReplayArgs {
     /// newer data. At a broker, every dead letter needs it, except a keyless one that ran concurrently
     #[arg(long, conflicts_with = "skip_overtaken")]
     force_overtaken: bool,
-    /// As --force-overtaken, and without checking the inbox. A message whose inbox record was pruned may be handled twice
+    /// As --force-overtaken, and without checking the inbox. A message whose inbox record was pruned, or whose class is
+    /// unverified, may be handled twice
     #[arg(long)]
     pub(crate) force: bool,
     /// Keep the dead letters that are or may be overtaken, even with --force

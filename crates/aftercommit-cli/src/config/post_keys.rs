@@ -9,7 +9,7 @@ use super::table::{Entry, flag};
 use crate::args::parse_duration;
 
 /// They are at the top of the file, or beside a `post`, which then uses its own.
-pub(super) const ENDPOINT_KEYS: [&str; 3] = ["timeout", "secret", "headers"];
+pub(super) const ENDPOINT_KEYS: [&str; 4] = ["timeout", "secret", "headers", "external"];
 
 pub(super) type Keys<'a> = super::table::Keys<'a, { ENDPOINT_KEYS.len() }>;
 
@@ -46,7 +46,7 @@ fn target(route: &Entry<'_>, common: &Keys<'_>) -> Result<Option<Target>, Comman
     let entries = route.entries()?;
     let own = |name: &str| entries.iter().find(|entry| entry.name == name);
     let Some(url) = own("post") else { return Ok(None) };
-    let [timeout, secret, headers] =
+    let [timeout, secret, headers, external] =
         std::array::from_fn(|index| own(ENDPOINT_KEYS[index]).or(common[index].as_ref()));
     if let Some(entry) = secret.filter(|entry| entry.items().is_empty()) {
         return Err(entry.at.error("expected at least one secret; to send no signature, remove it"));
@@ -55,6 +55,7 @@ fn target(route: &Entry<'_>, common: &Keys<'_>) -> Result<Option<Target>, Comman
     let header = |entry: &Entry<'_>| Ok((entry.name.to_owned(), entry.template()?));
     Ok(Some(Target {
         url: url.template()?,
+        is_external: flag(external.cloned(), false)?,
         timeout: timeout
             .map(|entry| entry.parse(parse_duration).map(|time| (time, entry.at.clone())))
             .transpose()?,
@@ -99,6 +100,18 @@ mod tests {
     }
 
     #[test]
+    fn routes_with_the_same_settings_share_an_endpoint() {
+        let same = POST.replace("on.a", "on.b");
+        let routes =
+            format!("{POST}\n{same}\n{}\nexternal = true\n[on.d]\nsql = []", POST.replace("on.a", "on.c"));
+        let endpoints = parse("max_batch = 100", &routes).unwrap().posting.unwrap().endpoints().unwrap();
+        assert_eq!(
+            (endpoints.distinct.len(), endpoints.of_routes),
+            (2, vec![Some(0), Some(0), Some(1), None])
+        );
+    }
+
+    #[test]
     fn route_replaces_the_files_headers() {
         let routes = format!("{POST}\nheaders.x-own = 'v'\n[on.b]\npost = 'http://localhost/b'");
         let posting = parse("headers.x-common = 'v'", &routes).unwrap().posting.unwrap();
@@ -126,7 +139,8 @@ mod tests {
             ("secret = []", POST, "expected at least one secret"),
             ("timeout = '1h'", POST, "c.toml:3: timeout: the request timeout is not valid"),
             ("lease = '1ms'", POST, "lease: expected 100ms to 24h"),
-            ("max_batch = 10", POST, "set `lanes` for concurrency"),
+            ("verify = false\nmax_batch = 10", POST, "it contradicts `verify = false`"),
+            ("external = true", sql, "external: only `post"),
             ("failures = 'broker'", POST, "verified delivery needs failures in the database"),
             ("ordered = true\nfailures = 'broker'", sql, "`ordered` needs failures in the database"),
             ("ordered = true\nblocking_keys = false", sql, "contradicts `ordered`"),

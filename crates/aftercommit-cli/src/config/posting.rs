@@ -27,6 +27,7 @@ pub(crate) struct Posting {
 #[cfg_attr(not(feature = "http"), expect(dead_code))]
 pub(super) struct Target {
     pub(super) url: Template,
+    pub(super) is_external: bool,
     pub(super) timeout: Option<(Duration, Location)>,
     pub(super) secrets: Vec<Template>,
     pub(super) headers: Vec<(String, Template)>,
@@ -44,7 +45,9 @@ impl Posting {
 }
 
 #[cfg(feature = "http")]
-mod endpoints {
+pub(crate) mod endpoints {
+    use std::collections::HashMap;
+
     use aftercommit::http::Endpoint;
     use aftercommit_diagnostics::command::CommandError;
     use aftercommit_statements::Location;
@@ -52,10 +55,46 @@ mod endpoints {
     use super::{Duration, Posting, Target};
     use crate::config::environment::{expand_name, expand_url, has_variable_without_braces};
 
+    /// Routes with the same settings have the same endpoint, so that they share its connections and batches.
+    #[derive(Clone, Default)]
+    pub(crate) struct Endpoints {
+        pub(crate) distinct: Vec<Endpoint>,
+        /// An index for each route, or `None` if that skips its messages.
+        pub(crate) of_routes: Vec<Option<usize>>,
+    }
+
+    impl Endpoints {
+        pub(crate) fn of_route(&self, route: usize) -> Option<&Endpoint> {
+            self.of_routes[route].map(|index| &self.distinct[index])
+        }
+    }
+
+    /// A [`Target`] without its places in the file.
+    #[derive(PartialEq, Eq, Hash)]
+    struct Settings<'a> {
+        url: &'a str,
+        is_external: bool,
+        timeout: Option<Duration>,
+        secrets: Vec<&'a str>,
+        headers: Vec<(&'a str, &'a str)>,
+    }
+
     impl Posting {
-        /// By route.
-        pub(crate) fn endpoints(&self) -> Result<Vec<Option<Endpoint>>, CommandError> {
-            self.targets.iter().map(|target| target.as_ref().map(Target::endpoint).transpose()).collect()
+        pub(crate) fn endpoints(&self) -> Result<Endpoints, CommandError> {
+            let mut endpoints = Endpoints::default();
+            let mut known = HashMap::new();
+            for target in &self.targets {
+                let Some(target) = target else {
+                    endpoints.of_routes.push(None);
+                    continue;
+                };
+                let index = *known.entry(target.settings()).or_insert(endpoints.distinct.len());
+                if index == endpoints.distinct.len() {
+                    endpoints.distinct.push(target.endpoint()?);
+                }
+                endpoints.of_routes.push(Some(index));
+            }
+            Ok(endpoints)
         }
 
         /// The longest that the file sets.
@@ -65,6 +104,16 @@ mod endpoints {
     }
 
     impl Target {
+        fn settings(&self) -> Settings<'_> {
+            Settings {
+                url: &self.url.0,
+                is_external: self.is_external,
+                timeout: self.timeout.as_ref().map(|(timeout, _)| *timeout),
+                secrets: self.secrets.iter().map(|(secret, _)| &**secret).collect(),
+                headers: self.headers.iter().map(|(name, (value, _))| (name.as_str(), &**value)).collect(),
+            }
+        }
+
         fn endpoint(&self) -> Result<Endpoint, CommandError> {
             let (template, at) = &self.url;
             let url = expand_url(template).map_err(|what| at.error(what))?;
@@ -80,7 +129,7 @@ mod endpoints {
                 let value = expand_credential(template, at)?;
                 endpoint = endpoint.header(name, &value).map_err(|error| at.error(error))?;
             }
-            Ok(endpoint)
+            Ok(if self.is_external { endpoint.external() } else { endpoint })
         }
     }
 

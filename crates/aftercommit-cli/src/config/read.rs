@@ -18,7 +18,7 @@ use super::relay::relay;
 use super::root::Root;
 use super::routes::routes;
 use super::sources::{Item, items, mirrors, refuse_repeats};
-use super::table::{Entry, File};
+use super::table::{Entry, File, line_ends};
 use super::topics::Topic;
 use super::values::{id_of, name_with, rate, retention_age, schema, source_except, syntax};
 use super::{Config, default_prefetch, parse_storage};
@@ -26,8 +26,9 @@ use super::{Config, default_prefetch, parse_storage};
 const MAX_LANES: i32 = 64;
 /// A lane that posts holds no connection.
 const MAX_POSTING_LANES: i32 = 1000;
-/// The library's default in lease mode.
+/// The library's defaults in lease mode.
 const PREFETCH_PER_POSTING_LANE: usize = 5;
+const BATCHES_PER_POSTING_LANE: usize = 3;
 const MAX_BATCH: i32 = 1000;
 
 /// A transaction's fixed cost equals that of about 100 events. Larger batches need more memory.
@@ -36,7 +37,7 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 44] = [
+pub(super) const FILE_KEYS: [&str; 45] = [
     "consumer",
     "broker",
     "previous_broker",
@@ -80,6 +81,7 @@ pub(super) const FILE_KEYS: [&str; 44] = [
     "timeout",
     "secret",
     "headers",
+    "external",
     "on",
 ];
 
@@ -87,7 +89,8 @@ pub(super) const FILE_KEYS: [&str; 44] = [
 const ROUTE_KEYS: [&str; 7] = ["on", "id", "former_id", "type", "tombstone", "key", "ordered_keyless"];
 
 pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
-    let file = File { name, text };
+    let line_ends = line_ends(text);
+    let file = File { name, text, line_ends: &line_ends };
     let document = file.parse()?;
     let root = Root::new(file.root(&document))?;
     let consumer = name_with(&root.required("consumer", "\"inventory\"")?, ConsumerName::new)?;
@@ -191,9 +194,10 @@ fn refuse_contradictions(root: &Root<'_>, source: &Location, mode: Mode) -> Resu
         return Err(source.error(reason));
     }
     if mode.posts
+        && !mode.verifies
         && let Some(entry) = root.get("max_batch")
     {
-        let reason = "`post` sends each message separately; remove it, and set `lanes` for concurrency";
+        let reason = "only inbox records show what a batch has committed, so it contradicts `verify = false`; remove one of the two";
         return Err(entry.at.error(reason));
     }
     Ok(())
@@ -264,7 +268,8 @@ impl Limits {
         }
         let lanes = self.lanes.as_ref().map(|(count, _)| *count);
         if mode.posts {
-            return u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * PREFETCH_PER_POSTING_LANE).ok();
+            let per_lane = PREFETCH_PER_POSTING_LANE.max(BATCHES_PER_POSTING_LANE * self.max_batch);
+            return Some(u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * per_lane).unwrap_or(u16::MAX));
         }
         Some(default_prefetch(lanes, if is_mirrored { self.max_mirror_batch } else { self.max_batch }))
     }

@@ -1,5 +1,7 @@
 //! The tables under `on`: each event type's statements and parameters, or its endpoint.
 
+use std::collections::HashMap;
+
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_mapping::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
 use aftercommit_mapping::source::Source;
@@ -33,26 +35,33 @@ pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Ve
         return standard.or_else(|error| routes(entries, Some(Syntax::MySql)).or(Err(error)));
     };
     let mut routes: Vec<Route> = Vec::new();
+    // The indexes of each event type's routes.
+    let mut of_type: HashMap<String, Vec<usize>> = HashMap::new();
+    let mut has_posts = false;
+    let mut has_statements = false;
     for entry in entries {
         let route = route(entry, syntax)?;
         let is_taken = |name: &&String| {
-            routes
-                .iter()
-                .any(|other| other.event_types.contains(name) && other.versions.overlaps(&route.versions))
+            of_type
+                .get(*name)
+                .into_iter()
+                .flatten()
+                .any(|other| routes[*other].versions.overlaps(&route.versions))
         };
         if let Some(name) = route.event_types.iter().find(is_taken) {
             return Err(entry.at.error(format!(
                 "the event type {name:?} has two tables; remove it from one, or give each its own `version`"
             )));
         }
-        let has_statements = |route: &Route| !route.statements.is_empty();
-        let is_mixed = routes.iter().any(|other| {
-            other.is_posted && has_statements(&route) || route.is_posted && has_statements(other)
-        });
-        if is_mixed {
+        has_posts |= route.is_posted;
+        has_statements |= !route.statements.is_empty();
+        if has_posts && has_statements {
             return Err(entry.at.error(
                 "a consumer either posts or runs statements; give each kind its own file and consumer",
             ));
+        }
+        for name in &route.event_types {
+            of_type.entry(name.clone()).or_default().push(routes.len());
         }
         routes.push(route);
     }

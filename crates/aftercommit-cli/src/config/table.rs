@@ -14,6 +14,13 @@ use super::posting::Template;
 pub(super) struct File<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
+    /// The result of [`line_ends`].
+    pub(super) line_ends: &'a [usize],
+}
+
+/// The offset of each newline. Counting them for every key would take quadratic time.
+pub(super) fn line_ends(text: &str) -> Vec<usize> {
+    text.match_indices('\n').map(|(offset, _)| offset).collect()
 }
 
 impl<'a> File<'a> {
@@ -35,7 +42,7 @@ impl<'a> File<'a> {
     }
 
     fn at(self, offset: usize, key: String) -> Location {
-        let line = self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+        let line = self.line_ends.partition_point(|end| *end < offset) + 1;
         Location { file: self.name.to_owned(), line, key }
     }
 }

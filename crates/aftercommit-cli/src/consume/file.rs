@@ -29,7 +29,8 @@ impl ConsumerFile {
     pub(super) fn load(path: &Path, args: &ConsumeArgs) -> Result<Self, CommandError> {
         let config = Config::load(path, args.broker.as_deref(), args.database.as_deref())?;
         let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
-        let posts = config.posting.as_ref().map(Posts::new).transpose()?;
+        let posts =
+            config.posting.as_ref().map(|posting| Posts::new(posting, config.max_batch)).transpose()?;
         Ok(Self { config, mapping, posts, has_siblings: args.config.len() > 1 })
     }
 

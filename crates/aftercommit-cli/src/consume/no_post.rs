@@ -18,7 +18,7 @@ use crate::database::Database;
 pub(super) struct Posts(Infallible);
 
 impl Posts {
-    pub(super) fn new(_: &Posting) -> Result<Self, CommandError> {
+    pub(super) fn new(_: &Posting, _: usize) -> Result<Self, CommandError> {
         Err(CommandError::NotCompiled(vec!["http"]))
     }
 

@@ -1,5 +1,6 @@
 //! The consumer of a config file whose routes `post` their messages.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,16 @@ use aftercommit::core::RouteSummary;
 use aftercommit::http::Endpoint;
 use aftercommit::inbox::InboxStore;
 use aftercommit::inbox::driver::LeaseStore;
+use aftercommit::inbox::lease::CalleeId;
 use aftercommit::{Consumer, Failure, Handled, Lease, LeaseHandler, Message, ServiceHandle};
 use aftercommit_diagnostics::command::CommandError;
+use aftercommit_mapping::Decoder;
+use aftercommit_mapping::source::Part;
 use aftercommit_statements::{Effects, Mapping, install_mapping};
 use async_trait::async_trait;
+use serde_json::value::RawValue;
 
-use crate::config::Posting;
+use crate::config::{Endpoints, Posting};
 use crate::output;
 
 /// The library's default.
@@ -24,13 +29,26 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 /// The endpoints of a config file.
 pub(super) struct Posts {
     posting: Posting,
-    /// By route.
-    pub(super) endpoints: Vec<Option<Endpoint>>,
+    max_batch: usize,
+    endpoints: Endpoints,
 }
 
 impl Posts {
-    pub(super) fn new(posting: &Posting) -> Result<Self, CommandError> {
-        Ok(Self { posting: posting.clone(), endpoints: posting.endpoints()? })
+    pub(super) fn new(posting: &Posting, max_batch: usize) -> Result<Self, CommandError> {
+        Ok(Self { posting: posting.clone(), max_batch, endpoints: posting.endpoints()? })
+    }
+
+    /// Returns the endpoints, which decode bodies as the mapping does.
+    pub(super) fn endpoints(&self, mapping: &Mapping) -> Endpoints {
+        let reads_body = mapping.decodes(&Part::Body);
+        let with_decoder = |endpoint: &Endpoint| {
+            let decoder = mapping.decoder.clone();
+            endpoint.clone().batch_samples(self.max_batch > 1).decode_with(move |body, is_declared_opaque| {
+                if is_declared_opaque && !reads_body { None } else { decoded_json(&decoder, body) }
+            })
+        };
+        let distinct = self.endpoints.distinct.iter().map(with_decoder).collect();
+        Endpoints { distinct, of_routes: self.endpoints.of_routes.clone() }
     }
 
     /// The service's relay is woken after each message, because the application may have appended events.
@@ -44,14 +62,14 @@ impl Posts {
     ) -> Consumer<S> {
         let posting = &self.posting;
         let mapping = Arc::clone(mapping);
-        let handler = Routes { mapping: Arc::clone(&mapping), endpoints: self.endpoints.clone() };
+        let handler = Routes { mapping: Arc::clone(&mapping), endpoints: self.endpoints(&mapping) };
         let consumer = if posting.verifies {
             Consumer::verified(store, handler)
         } else {
             Consumer::leased(store, handler)
         };
         let deadline = MIN_DEADLINE.max(posting.timeout().unwrap_or_default() + DEADLINE_MARGIN);
-        let mut consumer = consumer.deadline(Some(deadline));
+        let mut consumer = consumer.deadline(Some(deadline)).max_batch(self.max_batch);
         if let Some(lease) = posting.lease {
             consumer = consumer.lease_duration(lease);
         }
@@ -63,9 +81,9 @@ impl Posts {
 
     /// Connects to each endpoint, and returns what has been checked. An application that is not running is no fault of the file.
     pub(super) async fn connect(&self) -> String {
-        let endpoints: Vec<_> = self.endpoints.iter().flatten().collect();
+        let endpoints = &self.endpoints.distinct;
         let mut connected = 0;
-        for endpoint in &endpoints {
+        for endpoint in endpoints {
             match endpoint.check().await {
                 Ok(()) => connected += 1,
                 Err(failure) => output::warn(format!("warning: {}", failure.chain())),
@@ -80,10 +98,16 @@ impl Posts {
     }
 }
 
+/// Returns `None` if the body needs no decoding, or is not JSON after that.
+fn decoded_json(decoder: &Decoder, body: &[u8]) -> Option<Vec<u8>> {
+    let text = decoder.body(body).ok()?;
+    let is_changed = matches!(text, Cow::Owned(_)) || text.len() != body.len();
+    (is_changed && serde_json::from_slice::<&RawValue>(&text).is_ok()).then(|| text.into_owned())
+}
+
 struct Routes {
     mapping: Arc<Mapping>,
-    /// By route.
-    endpoints: Vec<Option<Endpoint>>,
+    endpoints: Endpoints,
 }
 
 impl Routes {
@@ -92,7 +116,7 @@ impl Routes {
         let version = message.schema_version.as_deref();
         let route =
             self.mapping.route_of_version(message.event_type.as_deref(), version).map_err(Failure::poison)?;
-        Ok(self.endpoints[route].as_ref())
+        Ok(self.endpoints.of_route(route))
     }
 }
 
@@ -114,7 +138,17 @@ impl<S: InboxStore> LeaseHandler<S> for Routes {
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
         let Some(endpoint) = self.endpoint(lease.message())? else { return Ok(()) };
-        endpoint.post(lease.message(), lease.consumer(), lease.message_id().as_str()).await
+        LeaseHandler::<S>::handle(endpoint, lease).await
+    }
+
+    fn callee(&self, message: &Message) -> Option<CalleeId> {
+        LeaseHandler::<S>::callee(self.endpoint(message).ok()??, message)
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        let Some(first) = leases.first() else { return Ok(()) };
+        let Some(endpoint) = self.endpoint(first.message())? else { return Ok(()) };
+        LeaseHandler::<S>::handle_batch(endpoint, leases).await
     }
 
     async fn complete(&self, _: &mut S::Connection, (): &(), _: &Message) -> Result<Handled, Failure> {

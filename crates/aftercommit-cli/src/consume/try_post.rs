@@ -27,7 +27,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
 /// Stands for an id that only the broker can supply, such as a position.
 const UNKNOWN_ID: &str = "ID-FROM-THE-BROKER";
 
-const NO_RECORD: &str = "pausing the consumer: the application reported success, but committed no inbox record; it must insert that \
+const NO_RECORD: &str = "dead-lettered: the application reported success, but committed no inbox record; it must insert that \
     into inbox_messages of this database, in the transaction of its work";
 const LATE_RECORD: &str =
     "warning: the application responded before it committed; respond only after the commit";
@@ -47,8 +47,9 @@ impl Posts {
             with_store!(database, |store| store.check().await)
                 .map_err(|error| crate::startup::failed(ServiceError::Consumer(error.into())))?;
         }
+        let endpoints = self.endpoints(mapping);
         let apply = async |tried: Tried<'_>| {
-            let Some(endpoint) = &self.endpoints[tried.route] else { return Ok(Ok(())) };
+            let Some(endpoint) = endpoints.of_route(tried.route) else { return Ok(Ok(())) };
             let id = match tried.id {
                 // A sample's own id could make a real message a duplicate.
                 _ if args.send => MessageId::new(format!("try-{}", uuid::Uuid::new_v4())),

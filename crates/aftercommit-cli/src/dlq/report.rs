@@ -182,6 +182,9 @@ const fn advice(objection: Objection) -> &'static str {
         Objection::PartlyApplied => {
             "its inbox record may lack the work (if the work was done, discard it; otherwise delete its row from inbox_messages and replay it)"
         }
+        Objection::Unverified => {
+            "the application reported success without an inbox record (if its work was done, discard it; otherwise --force sends it again)"
+        }
         Objection::Forgotten => {
             "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
         }

@@ -4,13 +4,17 @@ mod application;
 mod examples;
 mod packages;
 
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
+
+use rustix::process::{Pid, Signal, kill_process};
 use test_servers::services::postgres::{Node, NodeOptions, Shutdown};
 
 use self::application::{Application, commit, fail_after_claim};
 use crate::each_database::on_databases;
 use crate::job::Job;
 use crate::run::Output;
-use crate::service::{get, until};
+use crate::service::{get, query, until};
 
 const SCHEMA: &str = "CREATE TABLE effects (id text)";
 
@@ -87,35 +91,81 @@ fn responses_decide_and_commits_are_verified(database: Option<String>) {
 }
 
 /// It also covers an application that uses another database, or rolls back after its response.
-fn missing_record_pauses_until_an_operator_resumes(database: Option<String>) {
+fn missing_record_is_sent_again_only_by_a_forced_replay(database: Option<String>) {
     let application = Application::new();
     application.listen(|_| 204);
-    let job = job(database, &application, "lease = '1s'");
+    let job = job(database, &application, "");
     let url = ["--broker", "sqlqueue:queue.db?visibility=1"];
-    publish(&job, "order", &["a"]);
+    publish(&job, "order", &["done", "undone"]);
     let mut killed = job.start(&url);
-    killed.until("a success", |_| {
-        job.rows("SELECT token FROM inbox_leases WHERE token LIKE '%:unverified'").len() == 1
+    killed.until("the successes", |_| {
+        job.rows("SELECT token FROM inbox_leases WHERE token LIKE '%:unverified'").len() == 2
     });
     drop(killed);
-    let mut instances = [job.start(&url), job.start(&url)];
-    instances[0].until("the pause", |_| is_paused(&job));
-    for instance in instances {
-        instance.stop();
-    }
+    let url_of_database = job.database.clone();
+    application.deploy(move |id| commit(&url_of_database, id));
     let mut restarted = job.start(&url);
-    job.run("status").assert_prints(&["committed no inbox record", "aftercommit consumer resume"]);
-    job.run("inbox list --state unfinished").expect_prints(0, &["unfinished"]);
-    assert_eq!(application.requests(), ["a"]);
-
-    let url = job.database.clone();
-    application.deploy(move |id| commit(&url, id));
-    job.run("consumer resume").expect(0);
-    restarted.until_logged("applied 1,");
-    assert_eq!((application.requests().len(), effects(&job).len()), (2, 1));
+    restarted.until("the dead letters", |_| dead_letters(&job).len() == 2);
+    job.run("dlq show --id done --class unverified").assert_prints(&["its work may have been done"]);
+    job.run("dlq replay --all").assert_prints(&["--force sends it again", "replayed 0"]);
+    job.run("dlq discard --id done").expect(0);
+    job.run("dlq replay --id undone --force").expect(0);
+    publish(&job, "order", &["done"]);
+    restarted
+        .until("the replay and the copy", |_| effects(&job) == ["undone"] && dead_letters(&job).len() == 1);
+    assert_eq!(application.requests(), ["done", "undone", "undone"]);
+    assert!(!is_paused(&job));
 }
 
-on_databases!(responses_decide_and_commits_are_verified, missing_record_pauses_until_an_operator_resumes);
+fn series_of_refusals_runs_again_after_the_repair(database: Option<String>) {
+    let application = Application::new();
+    application.listen(|_| 400);
+    let job = job(database, &application, "retry = ['100ms']");
+    let ids = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    publish(&job, "order", &ids);
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("the circuit breaker is open");
+    let url = job.database.clone();
+    application.deploy(move |id| commit(&url, id));
+    consumer.until("the backlog", |_| effects(&job) == ids);
+    assert_eq!(dead_letters(&job), [""; 0]);
+}
+
+on_databases!(
+    responses_decide_and_commits_are_verified,
+    missing_record_is_sent_again_only_by_a_forced_replay,
+    series_of_refusals_runs_again_after_the_repair
+);
+
+#[test]
+fn body_that_the_file_decodes_is_posted_as_json() {
+    let application = Application::new();
+    application.listen(|_| 204);
+    let job = job(None, &application, "verify = false");
+    let plain = br#"{"id":"a"}"#;
+    let mut compressed = Vec::new();
+    std::io::copy(
+        &mut flate2::read::GzEncoder::new(&plain[..], flate2::Compression::fast()),
+        &mut compressed,
+    )
+    .unwrap();
+    let bodies = [compressed, b"\xef\xbb\xbf{\"id\":\"b\"}".to_vec(), b"\0\0\0\0\x07{\"id\":\"c\"}".to_vec()];
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("consuming from");
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let broker = aftercommit::connect(&job.home.url("sqlqueue", "queue.db")).await.unwrap();
+        let publisher = broker.publisher().await.unwrap();
+        for body in bodies {
+            let mut message = aftercommit::Message::new(body).with_type("order");
+            message.native.append("content_encoding", "gzip");
+            let destination = aftercommit::Destination::new("").with_routing_key("s");
+            publisher.publish(aftercommit::core::Outgoing::new(destination, message)).await.unwrap();
+        }
+    });
+    consumer.until_logged("applied 3,");
+    let expected = ["a", "b", "c"].map(|id| format!(r#"application/json {{"id":"{id}"}}"#));
+    assert_eq!(application.contents(), expected);
+}
 
 #[test]
 fn without_verification_a_success_suffices() {
@@ -231,4 +281,46 @@ fn asynchronous_commit_survives_a_database_crash_after_its_acknowledgement() {
     publish(&job, "order", &["found"]);
     crash_when_acknowledged();
     assert_eq!(effects(&job), ["found", "posted"], "{}", consumer.log());
+}
+
+/// The crash of one server process ends the others too, but not the postmaster.
+#[test]
+fn success_that_a_database_crash_undoes_is_sent_again() {
+    let node =
+        Node::start(NodeOptions { extra_config: "wal_writer_delay = 10s\nwal_writer_flush_after = 1GB" })
+            .unwrap();
+    let node = Arc::new(node);
+    let application = Application::new();
+    let job = job(Some(node.url()), &application, "retry = ['100ms']");
+    let database = job.database.clone();
+    let crashed = Mutex::new(HashSet::new());
+    let server = Arc::clone(&node);
+    application.listen(move |id| {
+        if !crashed.lock().unwrap().insert(id.to_owned()) {
+            return commit(&database, id);
+        }
+        // A success without a commit is what an undone one looks like.
+        let status = if id == "unconfirmed" { commit(&database, id).max(500) } else { 204 };
+        if id == "process" {
+            let pid =
+                query(&database, "SELECT pid::text FROM pg_stat_activity WHERE backend_type = 'walwriter'");
+            let pid = Pid::from_raw(pid[0].parse().unwrap()).unwrap();
+            kill_process(pid, Signal::KILL).unwrap();
+            until("the recovery", || {
+                server
+                    .sql("SELECT 1 WHERE pg_last_wal_replay_lsn() IS NOT NULL")
+                    .is_ok_and(|it| it.contains('1'))
+            });
+        } else {
+            server.restart(Shutdown::Immediate).unwrap();
+        }
+        status
+    });
+    let mut consumer = job.start(&[]);
+    for (index, id) in ["process", "server", "unconfirmed"].into_iter().enumerate() {
+        publish(&job, "order", &[id]);
+        consumer.until_logged(&format!("applied {},", index + 1));
+    }
+    assert_eq!(application.requests(), ["process", "process", "server", "server", "unconfirmed"]);
+    assert_eq!((effects(&job).len(), dead_letters(&job).len()), (3, 0));
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use aftercommit_admin::driver::UnreadSource;
 use aftercommit_admin::{Admin, Operation};
-use aftercommit_core::{FailureStorage, StoreError};
+use aftercommit_core::{FailureClass, FailureStorage, StoreError};
 use aftercommit_inbox::dead_letters::{Bulk, FailureEntry, IfHandled, Query, State};
 use aftercommit_inbox::driver::dead_letters::{Matches, Objection, Span};
 use askama::Template;
@@ -55,6 +55,7 @@ struct Preview {
     example: Option<String>,
     overtaken: u64,
     maybe_overtaken: u64,
+    unverified: u64,
     unread: Vec<UnreadSource>,
 }
 
@@ -76,7 +77,9 @@ async fn preview(admin: Admin, action: Action, mut query: Query) -> Result<Previ
     let (rows, mut unread) = (admin.overtaken(&query).await?, admin.unread_sources(&[]).await?);
     unread.retain(|it| matches.consumers.iter().any(|(consumer, _)| *consumer == it.consumer));
     let overtaken = rows.values().filter(|it| **it == Objection::Overtaken).count() as u64;
+    let unverified = count_unverified(&admin, query).await?;
     Ok(Preview {
+        unverified,
         matches,
         checked,
         example,
@@ -84,6 +87,13 @@ async fn preview(admin: Admin, action: Action, mut query: Query) -> Result<Previ
         maybe_overtaken: rows.len() as u64 - overtaken,
         unread,
     })
+}
+
+async fn count_unverified(admin: &Admin, mut query: Query) -> Result<u64, StoreError> {
+    if *query.class.get_or_insert(FailureClass::Unverified) != FailureClass::Unverified {
+        return Ok(0);
+    }
+    Ok(admin.failures().count(&query).await?.iter().map(|(_, count)| count).sum())
 }
 
 #[derive(Template)]

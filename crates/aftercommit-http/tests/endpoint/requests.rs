@@ -1,6 +1,7 @@
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_http::Endpoint;
 use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use crate::post;
@@ -43,6 +44,8 @@ async fn message_becomes_a_cloud_event_with_its_unchanged_body() {
         ("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),
         ("aftercommit-header-tenant", "acme"),
         ("aftercommit-header-n", "-3"),
+        ("aftercommit-attempt", "1"),
+        ("aftercommit-last-attempt", "false"),
     ] {
         assert_eq!(request.header(name), Some(value), "{name}");
     }
@@ -83,10 +86,101 @@ async fn cloud_event_keeps_its_attributes_but_not_the_inbox_id() {
     }
     let request = sent(&message, "/shop:1").await;
     let names =
-        ["ce-id", "ce-source", "content-type", "ce-tenant", "aftercommit-header-ce_a_b", "webhook-id"];
+        ["ce-id", "ce-source", "content-type", "ce-tenant", "aftercommit-header-ce-a-b", "webhook-id"];
     let expected = ["1", "/shop", "text/xml", "x", "y", "billing%2Eeu:%2Fshop%3A1"];
     assert_eq!(names.map(|name| request.header(name).unwrap()), expected);
     assert_eq!(request.headers.iter().filter(|(name, _)| name == "ce-type").count(), 1);
+}
+
+#[tokio::test]
+async fn structured_cloud_event_keeps_its_identity() {
+    let body = r#"{"specversion":"1.0","id":"e-1","source":"/shop","type":"placed","subject":"7","data":{}}"#;
+    let mut message = Message::new(body).with_aggregate_id(8);
+    let request = sent(&message, "/shop:e-1").await;
+    let names = ["ce-id", "ce-source", "ce-type", "ce-subject", "content-type"];
+    assert_eq!(
+        names.map(|name| request.header(name).unwrap()),
+        ["e-1", "/shop", "placed", "7", "application/json"]
+    );
+
+    message.native.append("content_type", "Application/CloudEvents+JSON; charset=utf-8");
+    message.headers.append("ce_tenant", "x");
+    let request = sent(&message, "/shop:e-1").await;
+    assert!(request.headers.iter().all(|(name, _)| !name.starts_with("ce-")), "{request:?}");
+    assert_eq!(request.body, body.as_bytes());
+}
+
+#[tokio::test]
+async fn header_names_have_only_letters_digits_and_hyphens_and_stay_distinct() {
+    let mut message = Message::new("");
+    for (name, value) in
+        [("tenant_id", "a"), ("x.y z%", "b"), ("user_id", "c"), ("User-Id", "d"), ("tenant.id", "e")]
+    {
+        message.headers.append(name, value);
+    }
+    let request = sent(&message, "1").await;
+    let own = request
+        .headers
+        .iter()
+        .filter_map(|(name, value)| Some((name.strip_prefix("aftercommit-header-")?, &**value)));
+    assert_eq!(Vec::from_iter(own), [("user-id", "d"), ("tenant-id", "a"), ("x-y-z-", "b")]);
+    assert_eq!(request.header("aftercommit-omitted-headers"), Some("2"));
+}
+
+#[tokio::test]
+async fn headers_set_the_content_type_unless_the_broker_has_one() {
+    let mut message = Message::new("<a/>");
+    message.headers.append("Content-Type", "application/xml");
+    message.headers.append("content-encoding", "gzip");
+    let request = sent(&message, "1").await;
+    assert_eq!(
+        ["content-type", "content-encoding"].map(|name| request.header(name).unwrap()),
+        ["application/xml", "gzip"]
+    );
+    message.native.append("content_type", "text/xml");
+    assert_eq!(sent(&message, "1").await.header("content-type"), Some("text/xml"));
+}
+
+async fn sent_in_a_batch(message: &Message) -> Value {
+    let server = Server::start(|_| status(204, "", "")).await;
+    post(&Endpoint::new(&server.url()).unwrap().batch_samples(true), message, "a:1").await.unwrap();
+    let request = server.requests().pop().unwrap();
+    assert_eq!(request.header("content-type"), Some("application/cloudevents-batch+json"));
+    assert!(!request.header("webhook-id").unwrap().contains([':', '.']));
+    let [event]: [Value; 1] = serde_json::from_slice(&request.body).unwrap();
+    event
+}
+
+#[tokio::test]
+async fn event_in_a_batch_has_its_inbox_id_whatever_the_producer_sets() {
+    let mut message = Message::new(r#"{"n": 1}"#).with_type("placed").with_key("k");
+    for (name, value) in [("ce_inboxid", "other"), ("ce_tenant", "x"), ("a_b", "é\"")] {
+        message.headers.append(name, value);
+    }
+    let expected = json!({
+        "specversion": "1.0", "id": "a:1", "source": "billing.eu", "type": "placed", "partitionkey": "k", "tenant": "x",
+        "datacontenttype": "application/json", "data": {"n": 1}, "messageheaders": r#"{"a_b":"é\""}"#,
+        "inboxconsumer": "billing.eu", "inboxid": "a:1", "idempotencykey": "billing%2Eeu:a%3A1", "attempt": 1, "lastattempt": false,
+    });
+    assert_eq!(sent_in_a_batch(&message).await, expected);
+
+    let structured =
+        r#"{"specversion":"1.0","id":"e-1","source":"/shop","type":"t","inboxid":"other","data":[2]}"#;
+    let event = sent_in_a_batch(&Message::new(structured)).await;
+    assert_eq!(
+        [&event["id"], &event["inboxid"], &event["data"]],
+        [&json!("e-1"), &json!("a:1"), &json!([2])]
+    );
+}
+
+#[tokio::test]
+async fn body_that_is_not_json_cannot_break_its_batch() {
+    let mut message = Message::new("1},{");
+    message.native.append("content_type", "application/json");
+    let event = sent_in_a_batch(&message).await;
+    assert_eq!((event.get("data"), &event["data_base64"]), (None, &json!("MX0sew==")));
+    let tombstone = sent_in_a_batch(&Message::default()).await;
+    assert_eq!([tombstone.get("data"), tombstone.get("data_base64")], [None; 2]);
 }
 
 #[tokio::test]

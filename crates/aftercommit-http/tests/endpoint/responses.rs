@@ -1,8 +1,9 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Failure, FailureClass, Message};
 use aftercommit_http::Endpoint;
-use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::driver::lease::{NoResponse, Refused};
 use aftercommit_inbox::lease::Throttled;
 
 use crate::post;
@@ -21,12 +22,14 @@ async fn status_decides_the_class() {
     for code in [200, 201, 202, 299] {
         result(move || status(code, "", "")).await.unwrap();
     }
-    for code in [301, 302, 307, 400, 401, 403, 404, 409, 410, 413, 415, 422, 429, 500, 502, 503] {
+    for code in [301, 302, 307, 400, 401, 403, 404, 409, 410, 413, 415, 422, 429, 500, 502, 503, 504] {
         let failure = result(move || status(code, "location: /orders\r\n", "why")).await.unwrap_err();
         let is_poison = [400, 413, 415, 422].contains(&code);
         assert_eq!(failure.class(), if is_poison { FailureClass::Poison } else { FailureClass::Transient });
         assert_eq!(failure.find::<Throttled>().is_some(), code == 429);
-        assert!(failure.find::<NoResponse>().is_none());
+        assert_eq!(failure.find::<Refused>().is_some(), is_poison);
+        let may_be_running = [502, 504].contains(&code).then_some(code == 504);
+        assert_eq!(failure.find::<NoResponse>().map(|it| it.may_be_running), may_be_running);
         let end = if code < 400 { "use the final URL" } else { ": why" };
         assert!(failure.reason().starts_with(&format!("status {code} ")) && failure.reason().ends_with(end));
     }
@@ -59,10 +62,63 @@ async fn request_without_a_response_may_have_taken_effect() {
         result(|| Reply::Bytes(b"-ERR unknown command\r\n".to_vec())),
         result(|| Reply::Never)
     );
-    for failure in [closed, garbled, silent].map(Result::unwrap_err) {
+    for (result, may_be_running) in [(closed, false), (garbled, false), (silent, true)] {
+        let failure = result.unwrap_err();
         assert_eq!(failure.class(), FailureClass::Transient);
-        assert!(failure.find::<NoResponse>().is_some(), "{failure:?}");
+        assert_eq!(failure.find::<NoResponse>().unwrap().may_be_running, may_be_running, "{failure:?}");
     }
+}
+
+#[tokio::test]
+async fn external_call_may_outlast_its_connection() {
+    let server = Server::start(|_| Reply::Close).await;
+    let failure =
+        post(&Endpoint::new(&server.url()).unwrap().external(), &Message::default(), "1").await.unwrap_err();
+    assert!(failure.find::<NoResponse>().unwrap().may_be_running);
+}
+
+#[tokio::test]
+async fn request_that_meets_a_closing_connection_is_sent_again_on_a_new_one() {
+    let requests = AtomicUsize::new(0);
+    let closes_second = move |_: &_| match requests.fetch_add(1, Ordering::SeqCst) {
+        1 => Reply::Close,
+        _ => status(204, "", ""),
+    };
+    let server = Server::start(closes_second).await;
+    let endpoint = Endpoint::new(&server.url()).unwrap();
+    for id in ["1", "2"] {
+        post(&endpoint, &Message::new(id), id).await.unwrap();
+        // Lets the connection return to the pool.
+        tokio::task::yield_now().await;
+    }
+    let bodies = Vec::from_iter(server.requests().into_iter().map(|request| request.body));
+    assert_eq!((bodies, server.connections()), (vec![b"1".to_vec(), b"2".to_vec(), b"2".to_vec()], 2));
+}
+
+#[tokio::test]
+async fn error_shows_the_target_of_a_redirect_without_its_secrets() {
+    for (location, expected) in [
+        ("/en/orders/", "/en/orders/, which"),
+        (
+            "https://u:hunter2@shop.example/hunter2hunter2hunter2/in?token=hunter2",
+            " https://shop.example/***/in, which",
+        ),
+    ] {
+        let failure =
+            result(move || status(308, &format!("location: {location}\r\n"), "")).await.unwrap_err();
+        assert!(failure.reason().contains(expected) && !failure.reason().contains("hunter2"), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn error_shows_the_text_of_a_page() {
+    let style = "a > b { color: red } ".repeat(100);
+    let page = format!(
+        "<!doctype html><title>DisallowedHost\n at /</title><style>{style}</style><script>1 < 2</script><h1>Invalid &#x27;app&#x27;</h1>"
+    );
+    let failure =
+        result(move || status(400, "content-type: text/html; charset=utf-8\r\n", &page)).await.unwrap_err();
+    assert!(failure.chain().ends_with("/orders: DisallowedHost at / Invalid 'app'"), "{failure}");
 }
 
 #[cfg(not(feature = "tls"))]

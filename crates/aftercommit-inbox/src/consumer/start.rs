@@ -287,7 +287,7 @@ fn share_limits(
     let count = subscriptions.len();
     let share = |subscription: &mut Subscription| {
         let sizes = if mode.is_leased() {
-            settings.lease_sizes(subscription.prefetch)?
+            settings.lease_sizes(mode.is_verified(), subscription.prefetch)?
         } else {
             settings.sizes(store.max_sessions() / count, subscription.prefetch)?
         };

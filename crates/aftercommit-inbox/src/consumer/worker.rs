@@ -21,6 +21,7 @@ use crate::error::ConsumerError;
 use crate::failures::Storage;
 use crate::health::{RunHealth, SubscriptionHealth};
 use crate::lane::sessions::Sessions;
+use crate::lease::Unreachable;
 use crate::maintenance::Maintenance;
 use crate::metrics::{Metrics, name, source_gauge};
 use crate::rate_limit::Limiter;
@@ -29,6 +30,9 @@ use crate::settings::{Settings, Sizes};
 
 /// How long the last reports to the database may delay a shutdown. Without them, the instance's rows expire.
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How often an instance that has left its source checks whether it can return.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the subscriptions of one consumer share.
 pub(super) struct Shared {
@@ -112,12 +116,22 @@ impl Worker {
         let SubscriptionHealth { stop, pause, .. } = self.health.clone();
         let _stop = stop.clone().drop_guard();
         loop {
+            let mut unreachable = None;
             if let Some(receive_loop) = next {
-                self.supervise(receive_loop, earlier).await?;
+                unreachable = self.supervise(receive_loop, earlier).await?;
+            }
+            if let Some(cause) = unreachable {
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {}
+                    () = pause.until(true) => {}
+                    () = self.wait_until_reachable(&cause) => {}
+                }
             }
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
+                () = pause.until(false) => {}
                 () = earlier.wait() => {
                     self.health.status().run = None;
                     tracing::info!(consumer = %self.subscription.consumer, "the consumer is paused");
@@ -125,7 +139,6 @@ impl Worker {
                     stop.run_until_cancelled(pause.until(false)).await;
                     paused.set(0);
                 }
-                () = pause.until(false) => {}
             }
             let opened = tokio::select! {
                 biased;
@@ -137,11 +150,16 @@ impl Worker {
         }
     }
 
-    /// Returns when the run has ended.
-    async fn supervise(&self, receive_loop: ReceiveLoop, earlier: &TaskTracker) -> Result<(), ConsumerError> {
+    /// Returns when the run has ended, with the cause if that is an unreachable callee.
+    async fn supervise(
+        &self,
+        receive_loop: ReceiveLoop,
+        earlier: &TaskTracker,
+    ) -> Result<Option<Unreachable>, ConsumerError> {
         let lanes = receive_loop.lanes.clone();
         let context = Arc::clone(&receive_loop.context);
         let result = receive_loop.run(self.sizes.prefetch.into()).await;
+        let unreachable = context.departure.get().map(|departure| departure.cause.clone());
         if result.is_err() {
             environment::spawn_tracked(earlier, async move {
                 lanes.wait().await;
@@ -149,13 +167,28 @@ impl Worker {
             });
         }
         if self.health.stop.is_cancelled() {
-            return result;
+            return result.map(|()| None);
         }
         if let Err(error) = result {
             tracing::warn!(consumer = %self.subscription.consumer, error = %inert(chain(&error)), "failed to settle all messages before the pause; the broker will redeliver them");
         }
         self.intake.record_loss();
-        Ok(())
+        Ok(unreachable)
+    }
+
+    /// Keeps the instance unready meanwhile. Cancel safe.
+    async fn wait_until_reachable(&self, cause: &Unreachable) {
+        let consumer = &self.subscription.consumer;
+        tracing::warn!(%consumer, error = %inert(cause), "left the source to the other instances, until the application is available");
+        let signal = Signal::new("handler", cause.to_string());
+        self.health.status().run = Some(RunHealth { signals: vec![signal.clone()], ..RunHealth::default() });
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            match (cause.probe)().await {
+                Ok(()) => return tracing::info!(%consumer, "the application is available again"),
+                Err(failure) => signal.set_down(failure.chain()),
+            }
+        }
     }
 
     /// Precedes each run. Cancel safe.

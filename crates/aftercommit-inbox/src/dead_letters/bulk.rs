@@ -31,7 +31,8 @@ pub enum IfHandled {
     Keep,
     /// Discards it.
     Discard,
-    /// Replays without checking the inbox. A message whose record was pruned may be **handled twice**.
+    /// Replays without checking the inbox. A message whose record was pruned, or whose call was
+    /// [unverified](aftercommit_core::FailureClass::Unverified), may be **handled twice**.
     Replay,
 }
 

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
 use super::dead_letter::DeadLetter;
@@ -24,6 +25,8 @@ pub enum Objection {
     MaybeOvertaken,
     /// Its inbox record is no newer than its failure, and so may have been committed without the work. The consumer would skip it.
     PartlyApplied,
+    /// Its call [succeeded without an inbox record](FailureClass::Unverified), so a replay may repeat its work.
+    Unverified,
 }
 
 impl Objection {
@@ -38,12 +41,13 @@ impl Objection {
             Self::Overtaken => "overtaken",
             Self::MaybeOvertaken => "maybeOvertaken",
             Self::PartlyApplied => "partlyApplied",
+            Self::Unverified => "unverified",
         }
     }
 
     /// Whether the dead letter may still have to run, so that the later ones of its key wait for it.
     pub(crate) const fn blocks_key(self) -> bool {
-        matches!(self, Self::Forgotten | Self::MaybeOvertaken | Self::PartlyApplied)
+        matches!(self, Self::Forgotten | Self::MaybeOvertaken | Self::PartlyApplied | Self::Unverified)
     }
 }
 
@@ -61,6 +65,8 @@ pub(crate) fn of_inbox(
     let is_old = |since| environment::now_utc() - since > retention || Some(since) <= pruned_through;
     if has_record {
         Some(Objection::Applied)
+    } else if dead_letter.class == Some(FailureClass::Unverified) {
+        Some(Objection::Unverified)
     } else {
         since.is_none_or(is_old).then_some(Objection::Forgotten)
     }

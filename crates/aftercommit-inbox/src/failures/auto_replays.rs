@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::inert;
-use aftercommit_core::{StoreError, Subscription};
+use aftercommit_core::{FailureClass, MessageId, StoreError, Subscription};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -22,7 +22,9 @@ use super::{
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::dead_letters::objection::Objection;
-use crate::dead_letters::{DEFAULT_RETENTION, StoredFailures};
+use crate::dead_letters::{
+    Bulk, DEFAULT_RETENTION, DeadLetterError, DeadLetterFilter, Query, StoredFailures,
+};
 
 /// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
 const MAX_PROVISIONAL: usize = 1000;
@@ -227,6 +229,14 @@ impl AutoReplays {
             return Ok(());
         }
         self.store.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
+    }
+
+    /// Replays a [refused](super::refusals) message, unless `dlq replay` would keep it.
+    pub(super) async fn replay_refused(&self, id: &MessageId) -> Result<(), DeadLetterError> {
+        let filter = DeadLetterFilter::new().class(FailureClass::Poison).message_id(id.as_str());
+        let query = Query::new(filter).consumer(self.scope.consumer.as_str()).source(&self.scope.source);
+        let replayed = self.admin.run(&query, &Bulk::replay(), |_, _, _| {}).await;
+        replayed.map(drop).map_err(|incomplete| incomplete.error)
     }
 
     /// Leaves the dead letters that `dlq replay` would keep to the operator, and returns the other rows. `blocked`

@@ -20,12 +20,15 @@ use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::early::event::LastApplied;
 use crate::failures::auto_replays::AutoReplays;
+use crate::failures::refusals::Refusals;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
 use crate::job::{Job, is_retry_copy, unrecorded};
+use crate::lane::lookups::Lookups;
+use crate::lane::missing_records::UnverifiedCalls;
+use crate::lane::outage::Departure;
 use crate::lane::shared_completion::SharedCompletions;
-use crate::lane::verified::Verifications;
 use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
@@ -58,7 +61,10 @@ pub(crate) struct Context {
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
     pub(crate) shared_completions: SharedCompletions,
-    pub(crate) verifications: Verifications,
+    pub(crate) lookups: Lookups,
+    pub(crate) unverified_calls: UnverifiedCalls,
+    pub(crate) refusals: Refusals,
+    pub(crate) departure: OnceLock<Departure>,
     /// Warns of the first inbox record that a callee wrote late, or although it is not verified.
     pub(crate) record_warning: Once,
     pub(crate) calls: Calls,
@@ -73,7 +79,7 @@ pub(crate) struct Context {
     /// Closed while a converter cannot load what it needs.
     pub(crate) converter_gate: Gate,
     pub(crate) source_health: Signal,
-    /// Cancelled by a pause or the shutdown.
+    /// Cancelled by a pause, a departure or the shutdown.
     pub(crate) stop: CancellationToken,
     pub(crate) health: SubscriptionHealth,
     pub(crate) metrics: Arc<Metrics>,

@@ -136,7 +136,7 @@ impl Lane {
         }
     }
 
-    fn is_suspect(&self, job: &Job) -> bool {
+    pub(super) fn is_suspect(&self, job: &Job) -> bool {
         job.deliveries.first().filter(|_| job.id_error.is_none()).is_some_and(|delivery| {
             match delivery.redelivered {
                 Redelivered::No => false,

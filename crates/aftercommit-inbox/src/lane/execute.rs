@@ -23,6 +23,10 @@ impl Lane {
     pub(super) async fn run_jobs(&mut self, jobs: Vec<Job>) {
         match &*Arc::clone(&self.mode) {
             Mode::Transactional(handler) => self.run_transactions(handler, jobs).await,
+            Mode::Leased(leasing) if jobs.iter().all(|job| job.is_ignored) => {
+                self.run_transactions(&leasing.ignore, jobs).await;
+            }
+            Mode::Leased(leasing) if leasing.is_verified => self.run_verified(leasing, jobs).await,
             Mode::Leased(leasing) => {
                 for job in jobs {
                     self.run_leased(leasing, job).await;
@@ -92,7 +96,7 @@ impl Lane {
                     // Where the job is unknown, only the last one's result shows that none of them fails any more.
                     let job = job.and_then(|index| group.jobs.get(index)).or(group.jobs.last());
                     reported_by = job.map(|job| job.id.clone());
-                    let backoff = self.pause_for_infrastructure(&failed);
+                    let backoff = self.pause_for_infrastructure(&failed, Instant::now() - took);
                     self.back_off(&group.jobs, backoff).await;
                     waits_until = Instant::now() + MAX_OUTAGE_RECHECK;
                     plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
@@ -156,10 +160,8 @@ impl Lane {
         };
         let ended = self.connection.transact(handler, jobs, &mut next).await?;
         // The current message has to run again first.
-        if let Some(batch) = self.next.take_if(|_| !matches!(ended, TransactionEnd::Committed { .. })) {
-            context.metrics.lost(batch.lost);
-            context.dispatch.put_back(batch.jobs.into_iter().flat_map(|job| job.deliveries).collect());
-            context.dispatch.update(|scheduler, now| scheduler.leave(&batch.ids, now));
+        if !matches!(ended, TransactionEnd::Committed { .. }) {
+            self.put_back_next();
         }
         Some((ended, began.elapsed()))
     }

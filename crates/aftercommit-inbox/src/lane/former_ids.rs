@@ -46,10 +46,15 @@ impl Lane {
         ids.sort_unstable();
         ids.dedup();
         let arguments = (&consumer, &ids);
-        let recorded = self
+        let mut recorded = self
             .connection
             .call(&arguments, |session, _, (consumer, ids)| Box::pin(durable_records(session, consumer, ids)))
             .await;
+        if recorded.as_ref().is_some_and(|records| !records.is_empty())
+            && self.make_records_durable().await.is_none()
+        {
+            recorded = None;
+        }
         let mut decided = Vec::new();
         let mut new = Vec::new();
         for (job, former) in jobs.into_iter().zip(&former) {

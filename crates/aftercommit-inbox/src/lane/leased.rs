@@ -1,7 +1,8 @@
 //! A lane's steps in lease mode.
 //!
 //! The lease is acquired before anything else is done with a message. So only its holder counts starts and failures, or
-//! dead-letters it. A message that the handler ignores needs no lease, because its inbox record is its only effect.
+//! dead-letters it. A message that the handler ignores needs no lease, because its inbox record is its only effect. Nor does the first
+//! delivery to a [callee](crate::LeaseHandler::callee) that does all its work in the transaction of that record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +18,20 @@ use crate::failures::stored_rows;
 use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict, unrecorded};
+use crate::lane::calls::Pending;
+use crate::lane::missing_records::unverified;
 use crate::lane::reused_id::ReusedId;
-use crate::lane::verified::is_unverified;
 use crate::lane::{Lane, MAX_OUTAGE_RECHECK};
 use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
 use crate::lease::offload::offload;
-use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld, Throttled};
+use crate::lease::{Acquisition, Attempt, CalleeId, LeaseKey, Leasing, NoResponse, NotHeld, Throttled};
 use crate::panic::catch;
 use crate::store::{ClaimHeld, is_caused_by};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.
-const MIN_RECHECK: Duration = Duration::from_millis(200);
+pub(super) const MIN_RECHECK: Duration = Duration::from_millis(200);
 pub(super) const MAX_RECHECK: Duration = Duration::from_secs(1);
 /// How long a lane takes no message after a [`Throttled`] call. It would otherwise move a whole backlog into the retries at once.
 const THROTTLED_DELAY: Duration = Duration::from_secs(1);
@@ -39,13 +41,21 @@ const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay rep
 
 impl Lane {
     pub(super) async fn process_leased(&mut self, leasing: &Leasing, jobs: Vec<Job>) {
-        let mut jobs = jobs.into_iter();
+        let mut pending = Pending(jobs.into_iter().map(|job| with_callee(leasing, job)).collect());
+        while let Some((callee, jobs)) = pending.next_call() {
+            let mut jobs = self.unblocked(jobs);
+            if callee.is_some() {
+                self.process_jobs(jobs).await;
+            } else if let Some(job) = jobs.pop() {
+                self.process_with_lease(leasing, job).await;
+            }
+        }
+    }
+
+    async fn process_with_lease(&mut self, leasing: &Leasing, job: Job) {
         let mut waits_until = Instant::now();
-        while let Some(mut job) = self.rerun.take().or_else(|| jobs.next()) {
-            // After a panic the message takes its lease, and decoding it then reports that.
-            let is_ignored = catch(|| leasing.handler.ignores(&job.message)).unwrap_or(false);
-            // A handler that became a lease handler during a rebuild must not repeat old effects.
-            job.is_ignored = is_ignored || job.is_rebuilt || job.left.is_some();
+        self.rerun = Some(job);
+        while let Some(job) = self.rerun.take() {
             match self.acquire(leasing, &job).await {
                 Ok(()) => {
                     self.process_jobs(vec![job]).await;
@@ -56,14 +66,20 @@ impl Lane {
                     self.back_off(std::slice::from_ref(&job), delay).await;
                     self.rerun = Some(job);
                 }
-                Err(Verdict::Duplicate) => {
-                    let verdict = self.verdict_of_recorded(&job).await;
-                    self.settle_jobs(vec![(job, verdict)]).await;
-                }
-                Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
+                Err(verdict) => self.settle_without_lease(job, verdict).await,
             }
             self.release_lease().await;
         }
+    }
+
+    /// Settles a job whose handler is not called, with the reason from [`take_lease`](Self::take_lease).
+    pub(super) async fn settle_without_lease(&mut self, job: Job, verdict: Verdict) {
+        let verdict = match verdict {
+            Verdict::Duplicate if self.mode.is_verified() => return self.settle_recorded(vec![job]).await,
+            Verdict::Duplicate => self.verdict_of_recorded(&job).await,
+            verdict => verdict,
+        };
+        self.settle_jobs(vec![(job, verdict)]).await;
     }
 
     /// A grant counts as an attempt that may have run, so every reason not to call the handler is checked first.
@@ -78,6 +94,10 @@ impl Lane {
             return Err(in_flight(remaining));
         }
         self.wait_for_rate_limit(std::slice::from_ref(job)).await.ok_or(Verdict::Stopped)?;
+        self.take_lease(leasing, job).await
+    }
+
+    pub(super) async fn take_lease(&mut self, leasing: &Leasing, job: &Job) -> Result<(), Verdict> {
         if self.context.stop.is_cancelled() || job.is_lost() {
             return Err(Verdict::Stopped);
         }
@@ -89,9 +109,8 @@ impl Lane {
         match acquisition {
             Acquisition::Done => Err(Verdict::Duplicate),
             Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
+            Acquisition::Unverified => Err(Verdict::Failed(unverified())),
             Acquisition::Granted { attempt, taken_from, has_bare_key } => {
-                let has_succeeded =
-                    self.mode.is_verified() && taken_from.as_deref().is_some_and(is_unverified);
                 if let Some(holder) = taken_from {
                     tracing::warn!(consumer = %self.context.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
                     self.context.metrics.takeovers.increment(1);
@@ -101,15 +120,13 @@ impl Lane {
                 let idempotency_key =
                     if is_bare { key.id.clone() } else { idempotency_key(&key.consumer, &key.id) };
                 let duration = self.context.settings.lease;
+                let is_repeat = attempt > 1;
+                // Before a route needed leases, a call that ended in a crash left no trace.
+                let may_have_run = is_repeat || (self.mode.is_verified() && self.is_suspect(job));
+                let attempt = Attempt { number: attempt, may_have_run, is_last: self.is_last_attempt(0) };
                 let grant = Grant { key, attempt, idempotency_key, duration, requested_at };
                 self.held = Some(hold(leasing, grant, job));
-                if has_succeeded {
-                    return Err(self.await_record(job, Verdict::Duplicate).await);
-                }
-                if attempt > 1 && self.mode.is_verified() {
-                    self.check_not_paused().await?;
-                }
-                if attempt > 1 { self.check_attempts(job).await } else { Ok(()) }
+                if is_repeat { self.check_attempts(job).await } else { Ok(()) }
             }
         }
     }
@@ -119,11 +136,20 @@ impl Lane {
         let counters =
             self.connection.call(&job.id, |session, consumer, id| session.counters(consumer, id)).await;
         let counters = counters.ok_or(Verdict::Stopped)?;
+        let is_last = self.is_last_attempt(counters.failures);
+        if let Some(held) = &mut self.held {
+            held.lease.attempt.is_last = is_last;
+        }
         let Some(error) = counters.last_error.filter(|_| self.is_exhausted(counters.failures)) else {
             return Ok(());
         };
         let recorded = Some(Box::new(unrecorded(counters.failures)));
         Err(Verdict::Failed(Failed { is_final: true, recorded, ..Failed::transient(error) }))
+    }
+
+    /// Whether the attempt that follows this many failures is the last.
+    pub(super) fn is_last_attempt(&self, failures: u32) -> bool {
+        self.context.policy.retry.next(FailureClass::Transient, failures.saturating_add(1)) == Next::Exhausted
     }
 
     fn is_exhausted(&self, failures: u32) -> bool {
@@ -132,7 +158,7 @@ impl Lane {
     }
 
     /// Renews a lease that expired before its handler was called. A new grant would report an attempt that never ran.
-    async fn renew_if_expired(&mut self, leasing: &Leasing, job: &Job) -> Result<&Held, Verdict> {
+    pub(super) async fn renew_if_expired(&mut self, leasing: &Leasing, job: &Job) -> Result<&Held, Verdict> {
         while let Some(Held { lease, .. }) = self.held.as_ref().filter(|held| held.lease.is_lost()) {
             if self.context.stop.is_cancelled() {
                 return Err(Verdict::Stopped);
@@ -204,9 +230,6 @@ impl Lane {
 
     /// Calls the handler without a connection, and commits the completion.
     pub(super) async fn run_leased(&mut self, leasing: &Leasing, mut job: Job) {
-        if job.is_ignored {
-            return self.run_transactions(&leasing.ignore, vec![job]).await;
-        }
         self.connection.release_for_call().await;
         let Some(calling) = self.enter_call(std::slice::from_ref(&job)).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
@@ -216,15 +239,13 @@ impl Lane {
             Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
         };
         self.connection.busy.touch();
+        let began = Instant::now();
         let span = trace::process(self.context.product, &self.context.subscription, &[&job.message]);
         let call = call_with_deadline(call, self.context.settings.deadline);
         let call_span = span.clone();
         let result = offload(async move { in_span(&call_span, call).await }).await;
         drop(calling);
         let result = result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error))));
-        if self.mode.is_verified() {
-            return self.settle_verified(job, result.map(|(_, handled)| handled)).await;
-        }
         match result {
             Ok((completion, shareable)) => {
                 if let Some(held) = &mut self.held {
@@ -236,40 +257,48 @@ impl Lane {
                 self.run_transactions(&completion, vec![job]).instrument(span).await;
                 self.connection.is_completing = false;
             }
-            Err(error) => self.after_failed_call(job, error).await,
+            Err(error) => self.after_failed_call(job, error, began).await,
         }
     }
 
-    pub(super) async fn after_failed_call(&mut self, job: Job, error: CallError) {
-        if let (CallError::Interrupted(_), Some(held)) = (&error, &mut self.held) {
+    async fn after_failed_call(&mut self, job: Job, error: CallError, began: Instant) {
+        let (failed, may_be_running) = match error {
+            CallError::Failed(failure) => {
+                let may_be_running = failure.find::<NoResponse>().is_some_and(|it| it.may_be_running);
+                (Failed::from(failure), may_be_running)
+            }
+            CallError::Interrupted(error) => (Failed::transient(error), true),
+        };
+        if may_be_running && let Some(held) = &mut self.held {
             // The external system may still be working on the abandoned request.
             held.cooldown = self.context.settings.lease;
         }
-        let failed = match error {
-            CallError::Failed(failure) => Failed::from(failure),
-            CallError::Interrupted(error) => Failed::transient(error),
-        };
+        if failed.class == FailureClass::Infrastructure {
+            self.wait_out_outage(std::slice::from_ref(&job), &failed, began).await;
+            self.rerun = Some(job);
+        } else {
+            self.settle_failed_call(job, failed).await;
+        }
+    }
+
+    pub(super) async fn settle_failed_call(&mut self, job: Job, failed: Failed) {
         let is_throttled = failed.is_caused_by::<Throttled>();
-        let verdict = match failed.class {
-            FailureClass::Infrastructure => {
-                // The release may have to wait for the database.
-                let backoff = self.pause_for_infrastructure(&failed);
-                self.release_lease().await;
-                self.back_off(std::slice::from_ref(&job), backoff).await;
-                self.rerun = Some(job);
-                return;
-            }
-            FailureClass::Transient if self.held.as_ref().is_some_and(Held::is_lost_to_outage) => {
-                Verdict::InFlight(self.lease_lost(&failed))
-            }
+        let is_lost_to_outage = self.held.as_ref().is_some_and(Held::is_lost_to_outage);
+        let verdict = if is_lost_to_outage && failed.class == FailureClass::Transient {
+            Verdict::InFlight(self.lease_lost(&failed))
+        } else {
             // Releasing the lease shows whether it was taken over.
-            _ => Verdict::Failed(failed),
+            Verdict::Failed(failed)
         };
         self.settle_jobs(vec![(job, verdict)]).await;
         if is_throttled {
-            self.connection.release().await;
-            self.context.stop.run_until_cancelled(sleep(THROTTLED_DELAY)).await;
+            self.idle_after_throttling().await;
         }
+    }
+
+    pub(super) async fn idle_after_throttling(&mut self) {
+        self.connection.release().await;
+        self.context.stop.run_until_cancelled(sleep(THROTTLED_DELAY)).await;
     }
 
     /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
@@ -357,7 +386,18 @@ impl Lane {
     }
 }
 
-pub(super) fn hold(leasing: &Leasing, grant: Grant, job: &Job) -> Held {
+/// Marks a job as ignored, or returns its callee if it needs no lease.
+fn with_callee(leasing: &Leasing, mut job: Job) -> (Option<CalleeId>, Job) {
+    // After a panic the message takes its lease, and decoding it then reports that.
+    let is_ignored = catch(|| leasing.handler.ignores(&job.message)).unwrap_or(false);
+    // A handler that became a lease handler during a rebuild must not repeat old effects.
+    job.is_ignored = is_ignored || job.is_rebuilt || job.left.is_some();
+    let is_sent = leasing.is_verified && !job.is_ignored && job.id_error.is_none();
+    let callee = if is_sent { catch(|| leasing.handler.callee(&job.message)).unwrap_or(None) } else { None };
+    (callee, job)
+}
+
+fn hold(leasing: &Leasing, grant: Grant, job: &Job) -> Held {
     let store = Arc::clone(&leasing.store);
     let key = Arc::clone(&grant.key);
     let duration = grant.duration;

@@ -177,7 +177,17 @@ impl BatchPlan {
         }
     }
 
-    fn halve(&mut self, mut group: Group) {
+    /// Has each selected job run alone. The jobs between them stay together.
+    pub(crate) fn separate(&mut self, jobs: Vec<Job>, is_selected: impl Fn(&Job) -> bool) {
+        let mut group = Group::new(jobs);
+        while let Some(index) = group.jobs.iter().rposition(&is_selected) {
+            self.postpone(&mut group, index + 1);
+            self.postpone(&mut group, index);
+        }
+        self.postpone(&mut group, 0);
+    }
+
+    pub(crate) fn halve(&mut self, mut group: Group) {
         for from in [group.jobs.len().div_ceil(2), 0] {
             self.postpone(&mut group, from);
         }

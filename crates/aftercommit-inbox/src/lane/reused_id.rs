@@ -64,6 +64,11 @@ impl Lane {
             Mode::Transactional(handler) => handler,
             Mode::Leased(leasing) => &leasing.ignore,
         };
+        if self.mode.is_verified() {
+            // The callee may have committed asynchronously.
+            let Some(lookup) = self.verify(std::slice::from_ref(job)).await else { return Verdict::Stopped };
+            return unless_reused(job, lookup.records.get(&job.id), Verdict::Duplicate);
+        }
         if !has_type_to_check(job, handler) {
             return Verdict::Duplicate;
         }
@@ -71,11 +76,16 @@ impl Lane {
         let records =
             self.connection.call(&ids, |session, consumer, ids| session.read_records(consumer, ids));
         let Some(records) = records.await else { return Verdict::Stopped };
-        match records.first() {
-            Some(record) => failure(job, record).map_or(Verdict::Duplicate, Verdict::Failed),
-            // It was deleted meanwhile, so the job runs again.
-            None => Verdict::Busy,
-        }
+        unless_reused(job, records.first(), Verdict::Duplicate)
+    }
+}
+
+/// Returns `verdict` if the record of the job's id is its own. If that has disappeared since it was found, the job runs again.
+pub(super) fn unless_reused(job: &Job, record: Option<&InboxRecord>, verdict: Verdict) -> Verdict {
+    match record {
+        Some(_) if job.is_ignored => verdict,
+        Some(record) => failure(job, record).map_or(verdict, Verdict::Failed),
+        None => Verdict::Busy,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::{StoredRow, stored_rows};
 use crate::job::{Failed, Job, Recorded, Verdict, unrecorded};
-use crate::lease::Throttled;
+use crate::lease::{Refused, Throttled};
 use crate::metrics::outcome::Outcome;
 use crate::store::{ClaimHeld, Failures, PartlyApplied, is_caused_by};
 
@@ -22,13 +22,10 @@ impl Lane {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.
     pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
         remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;
-        let has_duplicate = decided.iter().any(|(_, verdict)| matches!(verdict, Verdict::Duplicate));
-        let may_acknowledge = !has_duplicate || self.make_records_durable().await.is_some();
         let mut handled = Vec::with_capacity(decided.len());
         let mut others = Vec::new();
         for (job, verdict) in decided {
             match verdict {
-                Verdict::Duplicate if !may_acknowledge => others.push((job, Ok(Reason::Stopped))),
                 Verdict::Applied => handled.push((job, Outcome::Applied)),
                 Verdict::Rejected => handled.push((job, Outcome::Rejected)),
                 Verdict::Duplicate | Verdict::HandlerDuplicate => handled.push((job, Outcome::Duplicate)),
@@ -77,7 +74,7 @@ impl Lane {
     }
 
     /// Moves a job that was not applied into its next state.
-    pub(super) async fn move_on(&mut self, mut job: Job, reason: Reason) {
+    pub(super) async fn move_on(&mut self, mut job: Job, mut reason: Reason) {
         // Early events of one aggregate can run in several lanes, one of which abandons their stored key. Unless the other rows record
         // their attempts, they run again without a delay.
         let has_spent_attempt = matches!(reason, Reason::Attempt(..));
@@ -99,7 +96,15 @@ impl Lane {
             Some(()) if matches!(state, State::DeadLetter { .. }) && self.has_lost_rows(&job).await => {
                 self.context.enter(self.index, job, &reason, State::Acknowledged);
             }
-            Some(()) => self.context.enter(self.index, job, &reason, state),
+            Some(()) => {
+                if let (Reason::Attempt(failed, ..), State::DeadLetter { is_stored: true }) =
+                    (&mut reason, state)
+                    && let Some(opened) = failed.breaker_opened.take()
+                {
+                    self.context.refusals.add(job.id.clone(), opened);
+                }
+                self.context.enter(self.index, job, &reason, state);
+            }
             None => self.context.enter(self.index, job, &Reason::Stopped, State::Queued),
         }
     }
@@ -133,20 +138,9 @@ impl Lane {
         if failed.is_caused_by::<Throttled>() && !failed.broke_transaction {
             return Some(Reason::Uncounted(failed));
         }
-        if context.settings.breaker.selects(job, &failed) {
-            failed.is_provisional = self.is_source_quiet(job).await;
-            let is_counted = self.context.dispatch.update(|scheduler, now| {
-                if failed.is_provisional {
-                    scheduler.record_provisional(job, now);
-                    return true;
-                }
-                scheduler.record_failure(job, &failed.error, now)
-            });
-            self.context.breaker_result.notify_one();
-            if !is_counted {
-                self.connection.rule_out_outage();
-                return Some(Reason::Uncounted(failed));
-            }
+        if context.settings.breaker.selects(job, &failed) && !self.spends_attempt(job, &mut failed).await {
+            self.connection.rule_out_outage();
+            return Some(Reason::Uncounted(failed));
         }
         let failures = match failed.recorded.take() {
             Some(failures) => *failures,
@@ -158,7 +152,9 @@ impl Lane {
             broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. });
         if needs_lookup && let Reason::Attempt(failed, _, recorded) = &mut reason {
             *recorded = match self.mode.is_verified() {
-                true if self.verify(job).await? => Recorded::Yes,
+                true if self.verify(std::slice::from_ref(job)).await?.records.contains_key(&job.id) => {
+                    Recorded::Yes
+                }
                 true => Recorded::No,
                 false => self.connection.call(&job.id, find_record).await?,
             };
@@ -181,6 +177,28 @@ impl Lane {
             }
         }
         Some(reason)
+    }
+
+    /// Reports a failure that may be an outage to the circuit breaker, which decides whether it counts.
+    async fn spends_attempt(&mut self, job: &Job, failed: &mut Failed) -> bool {
+        // A refusal is not retried to find out whether other messages succeed, unless the breaker is open.
+        let is_refusal = failed.is_caused_by::<Refused>();
+        let is_retried = !is_refusal || self.context.dispatch.lock().is_breaker_open();
+        failed.is_provisional = is_retried && self.is_source_quiet(job).await;
+        let is_confirmed = job.admission.is_some_and(|admission| admission.follows_success);
+        let is_counted = self.context.dispatch.update(|scheduler, now| {
+            if failed.is_provisional {
+                scheduler.record_provisional(job, now);
+                return true;
+            }
+            let is_counted = scheduler.record_failure(job, &failed.error, now);
+            if is_refusal && !is_confirmed {
+                failed.breaker_opened = scheduler.await_open_breaker();
+            }
+            is_counted || failed.breaker_opened.is_some()
+        });
+        self.context.breaker_result.notify_one();
+        is_counted
     }
 
     pub(super) async fn spend_attempt(&mut self, job: &Job, error: &str) -> Option<Failures> {

@@ -2,242 +2,361 @@
 //!
 //! | The call | With a record | Without one |
 //! |---|---|---|
-//! | Succeeded | Acknowledge | Look again, and then pause the consumer |
-//! | Had no response | Acknowledge | An ordinary failure |
+//! | Succeeded | Acknowledge | Wait for it, and then [dead-letter](super::missing_records) |
+//! | Timed out | Acknowledge | Wait for it, and then an ordinary failure |
+//! | Had no response for another reason | Acknowledge | An ordinary failure |
 //! | Failed | Dead-letter | An ordinary failure |
 //!
-//! The lane never claims a message that may be in a call: the callee would wait for that claim.
-//!
-//! A success without a record must not be repeated, even after a crash. The lease's token records it at first, and then the pause.
+//! If the database restarted during the call, its response counts as missing: a commit may have been undone, or not confirmed. An
+//! ordinary failure of several messages splits them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_core::driver::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::driver::{backoff, chain, inert};
-use aftercommit_core::{Failure, FailureClass, StoreError};
-use tokio::time::{Instant, sleep};
+use aftercommit_core::driver::{chain, inert, trace};
+use aftercommit_core::{Failure, FailureClass, MessageId, StoreError};
+use tokio::time::Instant;
 
 use super::Lane;
-use super::leased::{MAX_RECHECK, hold};
+use super::leased::{MAX_RECHECK, MIN_RECHECK};
+use super::plan::{BatchPlan, Group};
+use super::reused_id::unless_reused;
+use super::transaction::claim;
+use crate::failures::stored_rows;
 use crate::handler::Handled;
-use crate::handler::call::CallError;
-use crate::handler::mode::Mode;
+use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::job::{Failed, Job, Verdict};
-use crate::lease::completion::AnyLeaseStore;
-use crate::lease::group::{Group, Groups};
-use crate::lease::heartbeat::Grant;
-use crate::lease::{LeaseKey, Leasing, NoResponse, RECORD_WAIT};
+use crate::lease::offload::offload;
+use crate::lease::{Lease, Leasing, Lookup, NoResponse, Throttled};
+use crate::store::{ClaimHeld, PartlyApplied, is_caused_by};
 
-const FIRST_LOOKUP_DELAY: Duration = Duration::from_millis(5);
-const MAX_LOOKUP_DELAY: Duration = Duration::from_millis(500);
-
-/// Ends the token of a lease whose call has succeeded without a record. Databases store it, so it must not change.
-const UNVERIFIED: &str = ":unverified";
-
-const LATE_RECORD: &str = "the application reported success before it committed; if such a commit fails, consumption pauses, \
-    so respond only after the commit";
 const OWN_WRITES: &str = "the handler has writes for its completion, which a verified consumer cannot commit; use Consumer::leased";
+const UNDONE: &str =
+    "the application reported success, but the database restarted during the call and has no inbox record";
 
-/// The reply is whether the message has a durable inbox record. There is none after an error.
-pub(crate) type Verifications = Groups<Arc<LeaseKey>, bool>;
+/// How a call that was sent has ended.
+enum CallEnd {
+    Succeeded(Handled),
+    NoResponse { failed: Failed, may_be_running: bool },
+    Failed(Failed),
+}
 
-/// Whether the holder of this token saw its call succeed, and no record.
-pub(super) fn is_unverified(token: &str) -> bool {
-    token.ends_with(UNVERIFIED)
+impl CallEnd {
+    fn of(result: Result<Handled, CallError>) -> Self {
+        match result {
+            Ok(handled) => Self::Succeeded(handled),
+            Err(CallError::Interrupted(error)) => {
+                Self::NoResponse { failed: Failed::transient(error), may_be_running: true }
+            }
+            Err(CallError::Failed(failure)) => match failure.find::<NoResponse>().copied() {
+                Some(NoResponse { may_be_running }) => {
+                    Self::NoResponse { failed: failure.into(), may_be_running }
+                }
+                None => Self::Failed(failure.into()),
+            },
+        }
+    }
+
+    /// The end of the same call if the database restarted meanwhile.
+    fn after_restart(self) -> Self {
+        let error = match self {
+            Self::Succeeded(_) => UNDONE.to_owned(),
+            Self::Failed(failed) => format!("{}; the database restarted during the call", failed.error),
+            Self::NoResponse { .. } => return self,
+        };
+        let failed = Failure::transient(error).into();
+        Self::NoResponse { failed, may_be_running: false }
+    }
+
+    fn verdict_with_record(&self) -> Verdict {
+        match self {
+            Self::Succeeded(handled) => (*handled).into(),
+            Self::NoResponse { .. } => Verdict::Applied,
+            Self::Failed(failed) => Verdict::Failed(Failed {
+                broke_transaction: true,
+                ..Failed::new(failed.class, &*failed.error)
+            }),
+        }
+    }
 }
 
 impl Lane {
-    /// Settles a job after its call. `result` has the handler's outcome, unless its completion would write.
-    pub(super) async fn settle_verified(&mut self, mut job: Job, result: Result<Option<Handled>, CallError>) {
-        let result = result
-            .and_then(|handled| handled.ok_or_else(|| CallError::Failed(Failure::invariant(OWN_WRITES))));
-        let was_sent =
-            !matches!(&result, Err(CallError::Failed(it)) if it.class() == FailureClass::Infrastructure);
-        // What the call has shown is lost unless it is settled here, so that outlasts a pause and a graceful shutdown.
-        self.connection.is_completing = true;
-        let is_recorded = if was_sent { self.verify(&job).await } else { Some(false) };
-        let verdict = match (result, is_recorded) {
-            (_, None) => Verdict::Stopped,
-            (Ok(handled), Some(true)) => handled.into(),
-            (Ok(handled), Some(false)) => {
-                job.has_effect = true;
-                self.await_record(&job, handled.into()).await
+    /// Runs jobs that have the same callee, or one whose lease the lane has, until each is settled.
+    pub(super) async fn run_verified(&mut self, leasing: &Leasing, jobs: Vec<Job>) {
+        let needs_lease = self.held.is_some();
+        let mut plan = BatchPlan::new(jobs);
+        while let Some(mut group) = plan.next(self.context.batch_size.get()) {
+            // A lease counts as an attempt that may have run.
+            if self.context.stop.is_cancelled() && !needs_lease {
+                plan.stop(group);
+                break;
             }
-            (Err(CallError::Failed(failure)), Some(true)) if failure.find::<NoResponse>().is_none() => {
-                Verdict::Failed(Failed { broke_transaction: true, ..failure.into() })
+            group.jobs = self.unblocked(group.jobs);
+            if let Some(before) = self.prepare_call(leasing, &mut plan, &mut group).await {
+                self.call_and_verify(leasing, &mut plan, group, &before, needs_lease).await;
             }
-            (Err(_), Some(true)) => Verdict::Applied,
-            (Err(error), Some(false)) => {
-                self.connection.is_completing = false;
-                return self.after_failed_call(job, error).await;
-            }
-        };
-        self.outage = None;
-        self.settle_jobs(vec![(job, verdict)]).await;
-        self.connection.is_completing = false;
-    }
-
-    /// Looks for the record of a successful call, and returns `verdict` if it appears. Otherwise it pauses the consumer.
-    pub(super) async fn await_record(&mut self, job: &Job, verdict: Verdict) -> Verdict {
-        let context = Arc::clone(&self.context);
-        if self.look_again(job).await == Some(true) {
-            context
-                .record_warning
-                .call_once(|| tracing::warn!(consumer = %context.consumer, "{LATE_RECORD}"));
-            return verdict;
-        }
-        if context.health.pause.is_by_operator() {
-            tracing::error!(
-                consumer = %context.consumer, message_id = %inert(&job.id),
-                "the application reported success without the inbox record; it gets the message again when the consumer is resumed"
-            );
+            self.connection.is_completing = false;
             self.release_lease().await;
         }
-        // Without a pause the lease expires instead, and its token tells the next holder.
-        self.held = None;
-        Verdict::Stopped
+        self.settle_jobs(plan.take_done()).await;
     }
 
-    /// Returns `Some(false)` once the consumer is paused, and `None` on shutdown.
-    async fn look_again(&mut self, job: &Job) -> Option<bool> {
-        self.mark_unverified(job).await?;
-        let pause_at = Instant::now() + RECORD_WAIT;
-        let mut lookups = 0_u32;
-        while !self.context.health.pause.is_by_operator() {
-            let delay = backoff::delay(lookups, FIRST_LOOKUP_DELAY, MAX_LOOKUP_DELAY);
-            lookups = lookups.saturating_add(1);
-            self.wait(std::slice::from_ref(job), sleep(delay)).await?;
-            if self.verify(job).await? {
-                return Some(true);
-            }
-            let is_overdue = Instant::now() >= pause_at && !self.context.health.pause.is_by_operator();
-            if is_overdue && let Err(error) = self.pause_consumer(job).await {
-                // The lane keeps the lease, so this instance at least receives no more.
-                let error = format!("{}; failed to record the pause: {}", pause_reason(job), chain(&error));
-                let backoff = self.pause_for_infrastructure(&Failed::transient(error));
-                self.connection.release().await;
-                self.context.stop.run_until_cancelled(sleep(backoff)).await?;
-            }
-        }
-        Some(false)
-    }
-
-    async fn mark_unverified(&mut self, job: &Job) -> Option<()> {
-        let mode = Arc::clone(&self.mode);
-        let (leasing, store) = verifier(&mode)?;
-        let lease = self.held.as_ref()?.lease.clone();
-        let key =
-            LeaseKey { token: format!("{}{UNVERIFIED}", lease.key.token), ..LeaseKey::clone(&lease.key) };
-        let duration = self.context.settings.lease;
-        let requested_at = Instant::now();
-        let arguments = (store, &lease.key, &key.token, duration);
-        self.connection
-            .call(&arguments, |session, _, (store, key, token, duration)| {
-                store.replace_token(session, key, token, *duration)
-            })
-            .await?;
-        let grant = Grant {
-            key: Arc::new(key),
-            attempt: lease.attempt,
-            idempotency_key: lease.idempotency_key,
-            duration,
-            requested_at,
-        };
-        self.held = Some(hold(leasing, grant, job));
-        Some(())
-    }
-
-    async fn pause_consumer(&mut self, job: &Job) -> Result<(), StoreError> {
-        // The pause takes a connection of its own.
-        self.connection.release_for_call().await;
-        let context = &*self.context;
-        let reason = pause_reason(job);
-        self.connection.store.consumer_control().pause(&context.consumer, &reason).await?;
-        tracing::error!(consumer = %context.consumer, reason = %inert(&reason), "paused the consumer");
-        context.health.record_error(&reason);
-        context.health.pause.set_by_operator(true);
-        Ok(())
-    }
-
-    /// Precedes a repeated call. The previous holder may have paused the consumer since this instance last read that.
-    pub(super) async fn check_not_paused(&mut self) -> Result<(), Verdict> {
-        let control = self.connection.store.consumer_control();
-        self.connection.release_for_call().await;
-        match control.pauses(Some(&self.context.consumer)).await {
-            Ok(pauses) if pauses.is_empty() => Ok(()),
-            // The instance's own query reports the pause or the error.
-            _ => Err(Verdict::InFlight(MAX_RECHECK)),
-        }
-    }
-
-    /// Returns whether the message has an inbox record, which is then durable, and in that case clears the lease. `None` on shutdown.
-    pub(super) async fn verify(&mut self, job: &Job) -> Option<bool> {
-        let mode = Arc::clone(&self.mode);
-        let (_, store) = verifier(&mode)?;
-        let key = match &self.held {
-            Some(held) => Arc::clone(&held.lease.key),
-            None => Arc::new(LeaseKey::new(self.context.consumer.clone(), job.id.clone())),
-        };
-        // The group's leader needs a connection, so members that kept theirs could wait for ever.
-        self.connection.release().await;
-        let (group, reply) = self.context.verifications.join(Arc::clone(&key));
-        if let Some(group) = group
-            && let Err(error) = self.lead_verifications(store, group).await
-        {
-            tracing::debug!(consumer = %self.context.consumer, error = %inert(chain(&error)), "failed to look up inbox records; retrying each alone");
-        }
-        if let Ok(is_recorded) = reply.await {
-            self.connection.rule_out_outage();
-            return Some(is_recorded);
-        }
-        let recorded = self
-            .connection
-            .call(&(store, [&*key]), |session, _, (store, keys)| store.verify_records(session, keys))
-            .await?;
-        Some(recorded == [true])
-    }
-
-    async fn lead_verifications(
+    /// Leaves the jobs in `group` that can be sent now, and returns their lookup if there are any. The others are settled, or return to
+    /// the plan. Without this lookup, a duplicate that gets an error would look like a record that was committed without its work.
+    async fn prepare_call(
         &mut self,
-        store: &dyn AnyLeaseStore,
-        mut group: Group<Arc<LeaseKey>, bool>,
-    ) -> Result<(), StoreError> {
-        let context = Arc::clone(&self.context);
-        let _turn = context.verifications.turn().await;
-        self.connection.open().await?;
-        let keys = Vec::from_iter(group.close().into_iter().map(Arc::as_ref));
-        let recorded = self
-            .connection
-            .call_once(&(store, keys), |session, _, (store, keys)| store.verify_records(session, keys))
-            .await?;
-        let size = recorded.iter().filter(|is_recorded| **is_recorded).count();
-        if size > 0 {
-            context.metrics.committed(size);
+        leasing: &Leasing,
+        plan: &mut BatchPlan,
+        group: &mut Group,
+    ) -> Option<Arc<Lookup>> {
+        if group.jobs.is_empty() {
+            return None;
         }
-        group.reply(recorded);
-        Ok(())
+        let has_lease = self.held.is_some();
+        self.connection.is_completing = has_lease;
+        let may_run = has_lease || self.wait_for_rate_limit(&group.jobs).await.is_some();
+        let lookup = if may_run { self.look_up(&group.jobs).await } else { None };
+        self.connection.is_completing = false;
+        let Some(lookup) = lookup else {
+            self.settle_each(std::mem::take(&mut group.jobs), || Verdict::Stopped).await;
+            return None;
+        };
+        let recorded = Vec::from_iter(group.jobs.extract_if(.., |job| lookup.records.contains_key(&job.id)));
+        if !recorded.is_empty() {
+            self.settle_recorded(recorded).await;
+            group.jobs = self.unblocked(std::mem::take(&mut group.jobs));
+        }
+        if has_lease || group.jobs.is_empty() {
+            return (!group.jobs.is_empty()).then_some(lookup);
+        }
+        let was_called = |job: &Job| lookup.leased.contains(&job.id);
+        let has_called_job = group.jobs.iter().any(was_called);
+        if has_called_job && group.jobs.len() > 1 {
+            plan.separate(std::mem::take(&mut group.jobs), was_called);
+            return None;
+        }
+        if has_called_job || group.jobs.iter().any(|job| self.is_suspect(job)) {
+            let is_claimed = self.is_claimed(&group.jobs).await;
+            if is_claimed != Some(false) {
+                let delay = if has_called_job { MAX_RECHECK } else { MIN_RECHECK };
+                let verdict = || is_claimed.map_or(Verdict::Stopped, |_| Verdict::InFlight(delay));
+                self.settle_each(std::mem::take(&mut group.jobs), verdict).await;
+                return None;
+            }
+        }
+        if has_called_job && let Err(verdict) = self.take_lease(leasing, &group.jobs[0]).await {
+            self.settle_without_lease(group.jobs.pop()?, verdict).await;
+            return None;
+        }
+        Some(lookup)
     }
 
-    /// Precedes the acknowledgement of a duplicate, whose record a callee may have committed asynchronously. `None` on shutdown.
-    pub(super) async fn make_records_durable(&mut self) -> Option<()> {
-        let mode = Arc::clone(&self.mode);
-        let Some((_, store)) = verifier(&mode) else { return Some(()) };
-        self.connection.call(&store, |session, _, store| store.sync_records(session)).await
+    /// Whether an earlier call has claimed one of the jobs since their lookup, perhaps in a transaction that is still open. The lane's
+    /// own claim is rolled back at once, because a callee would wait for it. Returns `None` on shutdown.
+    async fn is_claimed(&mut self, jobs: &[Job]) -> Option<bool> {
+        let is_final =
+            |error: &StoreError| is_caused_by::<ClaimHeld>(error) || is_caused_by::<PartlyApplied>(error);
+        let ids = sorted_ids(jobs);
+        let found = self.connection.call_unless(is_final, &ids, |session, consumer, ids| {
+            Box::pin(async move {
+                let claimed = claim(session, consumer, ids).await?;
+                session.rollback().await.map(|()| claimed.contains(&false))
+            })
+        });
+        Some(found.await?.unwrap_or_else(|error| is_caused_by::<ClaimHeld>(&error)))
+    }
+
+    /// Settles jobs whose records were found before their call.
+    pub(super) async fn settle_recorded(&mut self, jobs: Vec<Job>) {
+        let Some(lookup) = self.verify(&jobs).await else {
+            return self.settle_each(jobs, || Verdict::Stopped).await;
+        };
+        let decide = |job: Job| {
+            // It had failed, so the record is that of a commit after its call had ended.
+            let is_late_commit =
+                lookup.leased.contains(&job.id) && stored_rows(&job.deliveries).next().is_some();
+            let verdict = if is_late_commit { Verdict::Applied } else { Verdict::Duplicate };
+            let verdict = unless_reused(&job, lookup.records.get(&job.id), verdict);
+            (job, verdict)
+        };
+        self.settle_in_order(jobs.into_iter().map(decide).collect()).await;
+    }
+
+    async fn call_and_verify(
+        &mut self,
+        leasing: &Leasing,
+        plan: &mut BatchPlan,
+        mut group: Group,
+        before: &Lookup,
+        needs_lease: bool,
+    ) {
+        let began = Instant::now();
+        let result = match self.send(leasing, &mut group.jobs, needs_lease).await {
+            Ok(result) => result,
+            Err(verdict) => {
+                let mut verdict = Some(verdict);
+                return self.settle_each(group.jobs, || verdict.take().unwrap_or(Verdict::Stopped)).await;
+            }
+        };
+        let mut end = match CallEnd::of(result) {
+            // Nothing was sent.
+            CallEnd::Failed(failed) if failed.class == FailureClass::Infrastructure => {
+                self.wait_out_outage(&group.jobs, &failed, began).await;
+                if needs_lease {
+                    self.rerun = group.jobs.pop();
+                } else {
+                    plan.rerun(group);
+                }
+                return;
+            }
+            end => end,
+        };
+        self.outage = None;
+        // What the call has shown is lost unless it is settled here, so that outlasts a pause and a graceful shutdown.
+        self.connection.is_completing = true;
+        let after = match end {
+            CallEnd::Succeeded(_) => self.verify_and_take_next(&group.jobs).await,
+            _ => self.verify(&group.jobs).await,
+        };
+        let Some(after) = after else { return self.settle_each(group.jobs, || Verdict::Stopped).await };
+        if after.server_run != before.server_run {
+            end = end.after_restart();
+        }
+        let size = group.jobs.len();
+        let recorded = Vec::from_iter(group.jobs.extract_if(.., |job| after.records.contains_key(&job.id)));
+        if let CallEnd::Succeeded(_) = end {
+            self.mark_unverified(leasing, &mut group.jobs).await;
+        }
+        if !recorded.is_empty() && !matches!(end, CallEnd::Failed(_)) {
+            self.context.batch_size.committed(recorded.len(), began.elapsed());
+        }
+        self.settle_committed(recorded, &after, || end.verdict_with_record()).await;
+        if group.jobs.is_empty() {
+            return;
+        }
+        match end {
+            CallEnd::Succeeded(handled) => self.await_early_response(group.jobs, handled, began).await,
+            CallEnd::NoResponse { failed, may_be_running: true } => {
+                let consumer = &self.context.consumer;
+                tracing::warn!(%consumer, messages = group.jobs.len(), error = %inert(&failed.error), "waiting for a late commit");
+                self.context.batch_size.contended(size);
+                group.jobs = self.await_late_commit(leasing, group.jobs).await;
+                self.fail(plan, group, size, failed).await;
+            }
+            CallEnd::NoResponse { failed, .. } | CallEnd::Failed(failed) => {
+                if size == 1 && self.held.is_none() {
+                    self.count_call(leasing, &group.jobs).await;
+                }
+                self.fail(plan, group, size, failed).await;
+            }
+        }
+    }
+
+    /// Calls the handler without a connection. The outer error is the verdict of jobs that it was not called for.
+    async fn send(
+        &mut self,
+        leasing: &Leasing,
+        jobs: &mut [Job],
+        needs_lease: bool,
+    ) -> Result<Result<Handled, CallError>, Verdict> {
+        self.connection.release_for_call().await;
+        let _calling = self.enter_call(jobs).await.ok_or(Verdict::Stopped)?;
+        let mut leases = if self.held.is_some() {
+            vec![self.renew_if_expired(leasing, &jobs[0]).await?.lease.clone()]
+        } else {
+            let is_last = self.is_last_attempt(0);
+            let consumer = &self.context.consumer;
+            let describe = |job: &Job| {
+                Lease::unrecorded(consumer.clone(), job.id.clone(), Arc::clone(&job.message), is_last)
+            };
+            jobs.iter().map(describe).collect()
+        };
+        // A success shows only what worked when its call began.
+        jobs.iter_mut()
+            .filter_map(|job| job.admission.as_mut())
+            .for_each(|admission| admission.at = Instant::now());
+        self.connection.busy.touch();
+        let context = &*self.context;
+        let handler = Arc::clone(&leasing.handler);
+        let is_batch = context.settings.max_batch > 1 && !needs_lease;
+        let call = if is_batch { handler.send_batch(leases) } else { handler.send(leases.remove(0)) };
+        let messages = Vec::from_iter(jobs.iter().map(|job| &*job.message));
+        let span = trace::process(context.product, &context.subscription, &messages);
+        let call = call_with_deadline(call, context.settings.deadline);
+        let call = async move { in_span(&span, call).await };
+        let result = if needs_lease {
+            offload(call).await.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error))))
+        } else {
+            call.await
+        };
+        Ok(result
+            .and_then(|handled| handled.ok_or_else(|| CallError::Failed(Failure::invariant(OWN_WRITES)))))
+    }
+
+    /// Settles jobs that have durable records in `lookup` after their call.
+    pub(super) async fn settle_committed(
+        &mut self,
+        jobs: Vec<Job>,
+        lookup: &Lookup,
+        verdict: impl Fn() -> Verdict,
+    ) {
+        let decide = |job: Job| {
+            let verdict = unless_reused(&job, lookup.records.get(&job.id), verdict());
+            (job, verdict)
+        };
+        let decided = Vec::from_iter(jobs.into_iter().map(decide));
+        if decided.iter().any(|(_, verdict)| !matches!(verdict, Verdict::Failed(_))) {
+            self.context.unverified_calls.record_success();
+        }
+        self.settle_jobs(decided).await;
+    }
+
+    /// An ordinary failure of a call that had `size` messages. Only one that was alone is charged.
+    async fn fail(&mut self, plan: &mut BatchPlan, mut group: Group, size: usize, failed: Failed) {
+        if size == 1 {
+            self.connection.is_completing = false;
+            if let Some(job) = group.jobs.pop() {
+                self.settle_failed_call(job, failed).await;
+            }
+        } else if failed.is_caused_by::<Throttled>() {
+            // Splitting would answer a request for fewer calls with more.
+            self.settle_each(group.jobs, || Verdict::Failed(throttled_like(&failed))).await;
+            self.idle_after_throttling().await;
+        } else {
+            tracing::debug!(consumer = %self.context.consumer, size, error = %inert(&failed.error), "splitting a failed batch");
+            plan.halve(group);
+        }
+    }
+
+    /// Gives each job a verdict that may block its key.
+    pub(super) async fn settle_each(&mut self, jobs: Vec<Job>, mut verdict: impl FnMut() -> Verdict) {
+        self.settle_in_order(jobs.into_iter().map(|job| (job, verdict())).collect()).await;
+    }
+
+    /// A job that is behind a blocked one of its key returns to the scheduler instead, unless it can be acknowledged.
+    async fn settle_in_order(&mut self, mut decided: Vec<(Job, Verdict)>) {
+        let is_done =
+            |(_, verdict): &mut (Job, Verdict)| matches!(verdict, Verdict::Applied | Verdict::Duplicate);
+        let done = decided.extract_if(.., is_done).collect();
+        self.settle_jobs(done).await;
+        for (job, verdict) in decided {
+            if let Some(job) = self.unblocked(vec![job]).pop() {
+                self.settle_jobs(vec![(job, verdict)]).await;
+            }
+        }
     }
 }
 
-fn verifier(mode: &Mode) -> Option<(&Leasing, &dyn AnyLeaseStore)> {
-    let Mode::Leased(leasing) = mode else { return None };
-    leasing.is_verified.then_some((leasing, &*leasing.store))
+fn throttled_like(failed: &Failed) -> Failed {
+    let returned = failed.returned.as_deref();
+    let failure = Failure::transient(returned.map_or("", Failure::reason)).with_source(Throttled);
+    match returned.and_then(Failure::retry_delay) {
+        Some(delay) => failure.retry_after(delay).into(),
+        None => failure.into(),
+    }
 }
 
-fn pause_reason(job: &Job) -> String {
-    format!(
-        "the application reported success for message {}, but committed no inbox record within {RECORD_WAIT:?}. It must insert the \
-         record into inbox_messages of this database, in the transaction of its work, and commit before it responds. Fix that and run \
-         `aftercommit consumer resume`, which sends the messages of `aftercommit inbox list --state unfinished` again; first insert the \
-         record of each whose work was done",
-        readable(job.id.as_str(), MAX_FIELD)
-    )
+pub(super) fn sorted_ids(jobs: &[Job]) -> Vec<&MessageId> {
+    let mut ids = Vec::from_iter(jobs.iter().map(|job| &job.id));
+    ids.sort_unstable();
+    ids
 }

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::handling::{Cause, Handling, detect_append};
-use aftercommit_core::{Failure, Message, RouteSummary, erased_trait};
+use aftercommit_core::{ConsumerName, Failure, Message, MessageId, RouteSummary, erased_trait};
 use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
-use super::{Acquisition, LeaseHandler, LeaseKey, LeaseStore};
+use super::{
+    Acquisition, CalleeId, Lease, LeaseHandler, LeaseKey, LeaseStore, Lookup, LookupRequest, PastCall,
+};
 use crate::erase::{Erased, with_downcast};
 use crate::handler::call::{AnyHandler, HandlerCall, store_failure};
 use crate::handler::{Handled, Handler};
@@ -64,15 +66,13 @@ erased_trait! {
             -> Call<'a, bool> {
             with_downcast(session, |session| LeaseStore::release_lease(self, session, key, after))
         }
-        fn verify_records<'a>(&'a self, session: &'a mut Erased, keys: &'a [&'a LeaseKey]) -> Call<'a, Vec<bool>> {
-            with_downcast(session, |session| LeaseStore::verify_records(self, session, keys))
+        fn look_up<'a>(&'a self, session: &'a mut Erased, request: &'a LookupRequest<'a>) -> Call<'a, Lookup> {
+            with_downcast(session, |session| LeaseStore::look_up(self, session, request))
         }
-        fn sync_records<'a>(&'a self, session: &'a mut Erased) -> Call<'a, ()> {
-            with_downcast(session, |session| LeaseStore::sync_records(self, session))
-        }
-        fn replace_token<'a>(&'a self, session: &'a mut Erased, key: &'a LeaseKey, token: &'a str, duration: Duration)
-            -> Call<'a, ()> {
-            with_downcast(session, |session| LeaseStore::replace_token(self, session, key, token, duration))
+        fn record_call<'a>(
+            &'a self, session: &'a mut Erased, consumer: &'a ConsumerName, ids: &'a [&'a MessageId], call: &'a PastCall
+        ) -> Call<'a, ()> {
+            with_downcast(session, |session| LeaseStore::record_call(self, session, consumer, ids, call))
         }
     }
     forward to LeaseStore {
@@ -85,9 +85,23 @@ struct WithStore<S, H> {
     handler: H,
 }
 
+impl<S: LeaseStore, H: LeaseHandler<S>> WithStore<S, H> {
+    async fn handle(&self, lease: &Lease) -> Result<H::Output, Failure> {
+        let call = self.handler.handle(lease);
+        let cause = Cause::lease(lease.consumer(), lease.message_id());
+        let handling = Handling::new(&[lease.message()], false).caused_by(Some(cause));
+        let (output, has_appended) = detect_append(handling.scope(call)).await;
+        // The handler has appended in a transaction of its own, which has ended.
+        if has_appended {
+            self.store.wake_relays();
+        }
+        output
+    }
+}
+
 erased_trait! {
     /// A [`LeaseHandler`] without its types. `call` returns the transactional handler that completes the lease, and that
-    /// handler's result if it writes nothing of its own.
+    /// handler's result if it writes nothing of its own. A verified consumer has no completion, and uses `send` and `send_batch`.
     trait AnyLeaseHandler: Send + Sync;
     impl<S: LeaseStore, H: LeaseHandler<S>> for WithStore<S, H> {
         fn decode(&self, message: &Message) -> Result<(), Failure> { self.handler.decode(message) }
@@ -100,19 +114,21 @@ erased_trait! {
         fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
             self.handler.has_route(event_type, version)
         }
+        fn callee(&self, message: &Message) -> Option<CalleeId> { self.handler.callee(message) }
+        fn send(self: Arc<Self>, lease: Lease) -> HandlerCall<'static, Option<Handled>> {
+            Box::pin(async move {
+                let output = self.handle(&lease).await?;
+                Ok(self.handler.result_without_writes(&output, lease.message()))
+            })
+        }
+        fn send_batch(self: Arc<Self>, leases: Vec<Lease>) -> HandlerCall<'static, Option<Handled>> {
+            Box::pin(async move { self.handler.handle_batch(&leases).await.map(|()| Some(Handled::Applied)) })
+        }
         fn call(self: Arc<Self>, held: &Held) -> HandlerCall<'static, (AnyHandler, Option<Handled>)> {
             let lease = held.lease.clone();
             let renewal = Arc::clone(&held.renewal);
             Box::pin(async move {
-                let call = self.handler.handle(&lease);
-                let cause = Cause::lease(lease.consumer(), lease.message_id());
-                let handling = Handling::new(&[lease.message()], false).caused_by(Some(cause));
-                let (output, has_appended) = detect_append(handling.scope(call)).await;
-                // The handler has appended in a transaction of its own, which has ended.
-                if has_appended {
-                    self.store.wake_relays();
-                }
-                let output = output?;
+                let output = self.handle(&lease).await?;
                 let result = self.handler.result_without_writes(&output, lease.message());
                 Ok((erase(Completion { leasing: self, key: lease.key, renewal, output }), result))
             })

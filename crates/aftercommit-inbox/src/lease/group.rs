@@ -1,4 +1,4 @@
-//! Group commit of acquisitions, completions and verifications.
+//! Group commit of acquisitions, completions and lookups.
 //!
 //! The first lane with a request leads a group, and others join while the previous group commits. So groups grow with the load,
 //! and an idle consumer waits for nothing.

@@ -6,7 +6,7 @@ use aftercommit_core::{ConfigError, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
-use super::Lease;
+use super::{CalleeId, Lease};
 use crate::function::result::{Success, convert};
 use crate::handler::Handled;
 use crate::handler::decode::json;
@@ -58,6 +58,31 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
         let _ = (event_type, version);
         true
+    }
+
+    /// In a [verified](crate::Consumer::verified) consumer, identifies the program that gets the message, if all its effects are in
+    /// the transaction that claims it. That claim excludes a concurrent duplicate, so a first delivery takes no lease, and messages
+    /// with the same callee may [share a call](Self::handle_batch). The handler must then not block its thread.
+    ///
+    /// Default: `None`, so that every call has a lease. A handler that wraps another should forward this and `handle_batch`.
+    fn callee(&self, message: &Message) -> Option<CalleeId> {
+        let _ = message;
+        None
+    }
+
+    /// Passes one or more messages to their [callee](Self::callee), in this order. It replaces [`handle`](Self::handle) for them if
+    /// [`max_batch`](crate::Consumer::max_batch) exceeds 1. The inbox then shows which have been committed.
+    ///
+    /// # Errors
+    /// [`Failure`]: several messages are split, and run again. By default it always fails.
+    ///
+    /// # Cancel safety
+    /// As [`handle`](Self::handle).
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        let _ = leases;
+        Err(Failure::infrastructure(
+            "the handler cannot send batches; implement LeaseHandler::handle_batch, or remove max_batch",
+        ))
     }
 
     /// Performs the external effect, at least once. It holds no transaction and no connection.

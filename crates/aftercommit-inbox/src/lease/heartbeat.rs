@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::stalled::Stalled;
-use super::{Lease, LeaseKey};
+use super::{Attempt, Lease, LeaseKey};
 use crate::environment;
 use crate::handler::Handled;
 
@@ -73,7 +73,7 @@ pub(crate) struct Renewal {
 /// A granted lease.
 pub(crate) struct Grant {
     pub(crate) key: Arc<LeaseKey>,
-    pub(crate) attempt: u32,
+    pub(crate) attempt: Attempt,
     pub(crate) idempotency_key: MessageId,
     pub(crate) duration: Duration,
     /// Taken before the request, so that the lease ends here no later than in the database.
@@ -97,7 +97,8 @@ impl Held {
     {
         let Grant { key, attempt, idempotency_key, duration, requested_at } = grant;
         let (valid_until, receiver) = watch::channel(requested_at + duration);
-        let lease = Lease { key: Arc::clone(&key), attempt, idempotency_key, message, valid_until: receiver };
+        let lease =
+            Lease { key: Arc::clone(&key), attempt, idempotency_key, message, valid_until: Some(receiver) };
         let ended = CancellationToken::new();
         let renewal = Arc::<Renewal>::default();
         let held = Self {
@@ -158,7 +159,7 @@ mod tests {
         let idempotency_key = key.id.clone();
         let grant = Grant {
             key: Arc::new(key),
-            attempt: 1,
+            attempt: Attempt { number: 1, may_have_run: false, is_last: false },
             idempotency_key,
             duration: LEASE,
             requested_at: Instant::now(),

@@ -6,7 +6,7 @@ use std::error::Error;
 use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message, RouteSummary};
 use async_trait::async_trait;
 
-use super::{Lease, LeaseHandler};
+use super::{CalleeId, Lease, LeaseHandler};
 use crate::function::{Call, Commit, CommitFn, LeaseEventFn, NoState};
 use crate::handler::Handled;
 use crate::handler::routes::{Match, Route, Routes, Target};
@@ -183,6 +183,16 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
         self.0.find_route(event_type, version).is_ok()
     }
 
+    fn callee(&self, message: &Message) -> Option<CalleeId> {
+        self.0.find(message).ok()?.handler()?.callee(message)
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        let Some(first) = leases.first() else { return Ok(()) };
+        let Some(handler) = self.0.find(first.message())?.handler() else { return Ok(()) };
+        handler.handle_batch(leases).await.map_err(|failure| self.0.classified(failure))
+    }
+
     async fn handle(&self, lease: &Lease) -> Result<RouteOutput, Failure> {
         let Some(handler) = self.0.find(lease.message())?.handler() else {
             return Ok(RouteOutput(Box::new(())));
@@ -226,6 +236,14 @@ impl<S: InboxStore, H: LeaseHandler<S>> LeaseHandler<S> for Erased<H> {
 
     fn circuit_breaker_ignores(&self, message: &Message) -> bool {
         self.0.circuit_breaker_ignores(message)
+    }
+
+    fn callee(&self, message: &Message) -> Option<CalleeId> {
+        self.0.callee(message)
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        self.0.handle_batch(leases).await
     }
 
     async fn handle(&self, lease: &Lease) -> Result<RouteOutput, Failure> {

@@ -1,5 +1,6 @@
 //! The database interface of lease mode.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use aftercommit_core::driver::facts::process_name;
@@ -7,7 +8,10 @@ use aftercommit_core::{ConsumerName, Fault, MessageId};
 use async_trait::async_trait;
 
 use crate::environment;
-use crate::store::{InboxStore, StoreError};
+use crate::store::{InboxRecord, InboxStore, StoreError};
+
+/// Ends the token of a lease whose call has succeeded without an inbox record. Databases store it, so it must not change.
+pub const UNVERIFIED: &str = ":unverified";
 
 /// A database that leases messages, and whose inbox records [another program](crate::Consumer::verified) may write.
 ///
@@ -16,6 +20,7 @@ use crate::store::{InboxStore, StoreError};
 ///   transaction is completing it.
 /// - **Fencing.** Only the token of the latest grant renews, releases or completes. It does so after the expiry too, until the
 ///   next grant.
+/// - **No grant after an [unverified](UNVERIFIED) call**, until the message's dead letter is replayed.
 /// - **Durable grants.** The attempt count survives a crash of the database.
 /// - **The database's clock** decides when a lease expires.
 #[async_trait]
@@ -105,45 +110,69 @@ pub trait LeaseStore: InboxStore {
         keys: &[&LeaseKey],
     ) -> Result<bool, StoreError>;
 
-    /// Returns, for each key of one consumer, whether its message has an inbox record. It does not wait for an open transaction's claim.
-    ///
-    /// If it finds any, it clears those of their leases that the tokens still hold, and [syncs](Self::sync_records) the records.
+    /// Reads what the database has about some messages, in one transaction. It does not wait for an open transaction's claim.
     ///
     /// # Errors
     /// [`StoreError`]: discard the session.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::store::Session).
-    async fn verify_records(
+    async fn look_up(
         &self,
         session: &mut Self::Session,
-        keys: &[&LeaseKey],
-    ) -> Result<Vec<bool>, StoreError>;
+        request: &LookupRequest<'_>,
+    ) -> Result<Lookup, StoreError>;
 
-    /// Commits a durable write, because the other program may commit asynchronously. Logs are written in order, so every record that was
-    /// visible before the call is then durable too.
+    /// Durably records a call that has left these messages (sorted, distinct) without inbox records. One that has no lease gets a
+    /// released one, which counts as its first attempt.
     ///
     /// # Errors
-    /// [`StoreError`]: the records may not be durable. Discard the session.
+    /// [`StoreError`]: it may or may not have been recorded, and can be repeated.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::store::Session).
-    async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError>;
-
-    /// If the key holds its lease, atomically passes that to `token` for `duration`. It is no further attempt.
-    ///
-    /// # Errors
-    /// [`StoreError`]: either token may hold the lease.
-    ///
-    /// # Cancel safety
-    /// Not cancel safe, see [`Session`](crate::store::Session).
-    async fn replace_token(
+    async fn record_call(
         &self,
         session: &mut Self::Session,
-        key: &LeaseKey,
-        token: &str,
-        duration: Duration,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        call: &PastCall,
     ) -> Result<(), StoreError>;
+}
+
+/// The arguments of [`LeaseStore::look_up`].
+#[derive(Clone, Debug)]
+pub struct LookupRequest<'a> {
+    /// The consumer.
+    pub consumer: &'a ConsumerName,
+    /// The messages. There may be none.
+    pub ids: Vec<&'a MessageId>,
+    /// Whether the transaction also commits a durable write, because the other program may commit asynchronously. Logs are written in
+    /// order, so every record that was visible is then durable too.
+    pub is_durable: bool,
+    /// A durable lookup clears those of these leases whose message has a record, and which their tokens still hold.
+    pub leases: Vec<&'a LeaseKey>,
+}
+
+/// The result of [`LeaseStore::look_up`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Lookup {
+    /// The inbox records of the messages that have one.
+    pub records: HashMap<MessageId, InboxRecord>,
+    /// The messages that have a lease, even an ended one.
+    pub leased: HashSet<MessageId>,
+    /// A text that changes when the database restarts or fails over.
+    pub server_run: String,
+}
+
+/// The argument of [`LeaseStore::record_call`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PastCall {
+    /// No lease is granted for this long.
+    pub wait: Duration,
+    /// A token that ends with [`UNVERIFIED`], which replaces that of any holder. Without one, a held lease stays as it is.
+    pub unverified_token: Option<String>,
 }
 
 /// A message and the fencing token of one attempt at it.
@@ -191,6 +220,8 @@ pub enum Acquisition {
     },
     /// The message has an inbox record.
     Done,
+    /// An earlier call has succeeded without a record, and the time for a late one is over.
+    Unverified,
 }
 
 /// A completion was refused because its token does not hold the lease.

@@ -94,26 +94,22 @@ macro_rules! impl_lease_store {
         impl LeaseStore for $inbox {
             $($own)*
 
-            async fn verify_records(
+            async fn look_up(
                 &self,
                 session: &mut Self::Session,
-                keys: &[&LeaseKey],
-            ) -> Result<Vec<bool>, StoreError> {
-                $crate::verifying::verify(session, keys).await
+                request: &aftercommit_inbox::driver::lease::LookupRequest<'_>,
+            ) -> Result<aftercommit_inbox::driver::lease::Lookup, StoreError> {
+                $crate::verifying::look_up(session, request).await
             }
 
-            async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
-                $crate::verifying::sync_records(session).await
-            }
-
-            async fn replace_token(
+            async fn record_call(
                 &self,
                 session: &mut Self::Session,
-                key: &LeaseKey,
-                token: &str,
-                duration: Duration,
+                consumer: &aftercommit_core::ConsumerName,
+                ids: &[&aftercommit_core::MessageId],
+                call: &aftercommit_inbox::driver::lease::PastCall,
             ) -> Result<(), StoreError> {
-                $crate::verifying::replace_token(session, key, token, duration).await
+                $crate::verifying::record_call(session, consumer, ids, call).await
             }
         }
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::driver::lease::{Acquisition, NotHeld};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, LookupRequest, NotHeld, PastCall, UNVERIFIED};
 use aftercommit_inbox::driver::{LeaseStore, Session};
 use futures_util::future::join_all;
 
@@ -21,6 +21,9 @@ on_each_database!(
         groups_in_opposite_order_lease_each_message_once,
         expired_lease_is_taken_over_and_its_former_holder_cannot_complete,
         keys_are_compared_bytewise_and_never_interpreted_as_sql,
+        lookup_finds_records_and_leases_and_does_not_wait_for_a_claim,
+        recorded_call_is_the_first_attempt_and_delays_the_next,
+        unverified_call_replaces_the_holder_and_allows_no_grant,
     ],
 );
 
@@ -39,6 +42,63 @@ async fn concurrent_acquisitions_grant_exactly_one_lease<S: Store>(db: &Database
         );
         assert_eq!(waiting.len(), 5);
         db.pass(HOUR).await;
+    }
+}
+
+async fn lookup_finds_records_and_leases_and_does_not_wait_for_a_claim<S: Store>(db: &Database<S>) {
+    let [done, live, new, claimed] = ["done '$1 {leases}", "live", "new", "claimed"].map(key);
+    let consumer = &done.consumer;
+    let mut session = db.store.open().await.unwrap();
+    db.acquire(&live).await;
+    db.acquire(&done).await;
+    session.begin_and_claim(consumer, &[&done.id]).await.unwrap();
+    session.prove_and_commit(consumer, &[&done.id]).await.unwrap();
+    let ids = vec![&done.id, &live.id, &new.id, &claimed.id];
+    let read = LookupRequest { consumer, ids, is_durable: false, leases: Vec::new() };
+
+    let mut other = db.store.open().await.unwrap();
+    other.begin_and_claim(consumer, &[&claimed.id]).await.unwrap();
+    let before = db.store.look_up(&mut session, &read).await.unwrap();
+    other.rollback().await.unwrap();
+    assert_eq!(Vec::from_iter(before.records.keys()), [&done.id]);
+    assert_eq!(before.leased, [done.id.clone(), live.id.clone()].into());
+
+    let durable = LookupRequest { is_durable: true, leases: vec![&done, &live], ..read.clone() };
+    assert_eq!(db.store.look_up(&mut session, &durable).await.unwrap().records, before.records);
+    let after = db.store.look_up(&mut other, &read).await.unwrap();
+    assert_eq!((after.leased, after.server_run), ([live.id.clone()].into(), before.server_run));
+}
+
+async fn record_call<S: Store>(db: &Database<S>, keys: &[&LeaseKey], unverified_token: Option<String>) {
+    let ids = Vec::from_iter(keys.iter().map(|key| &key.id));
+    let call = PastCall { wait: MINUTE, unverified_token };
+    db.store.record_call(&mut db.store.open().await.unwrap(), &keys[0].consumer, &ids, &call).await.unwrap();
+}
+
+async fn recorded_call_is_the_first_attempt_and_delays_the_next<S: Store>(db: &Database<S>) {
+    let [held, new, released] = ["held", "new", "released"].map(key);
+    let mut session = db.store.open().await.unwrap();
+    db.acquire(&held).await;
+    db.acquire(&released).await;
+    db.store.release_lease(&mut session, &released, Duration::ZERO).await.unwrap();
+    record_call(db, &[&held, &new, &released], None).await;
+    assert!(db.store.renew_lease(&held, MINUTE).await.unwrap());
+    for key in [&new, &released] {
+        assert!(matches!(db.acquire(key).await, Acquisition::InFlight { .. }));
+    }
+    db.pass(HOUR).await;
+    assert_eq!(db.acquire(&new).await, granted(2, None));
+}
+
+async fn unverified_call_replaces_the_holder_and_allows_no_grant<S: Store>(db: &Database<S>) {
+    let [held, new] = ["held", "new"].map(key);
+    db.acquire(&held).await;
+    record_call(db, &[&held, &new], Some(format!("other{UNVERIFIED}"))).await;
+    assert!(!db.store.renew_lease(&held, MINUTE).await.unwrap());
+    assert!(matches!(db.acquire(&new).await, Acquisition::InFlight { .. }));
+    db.pass(HOUR).await;
+    for key in [&held, &new, &new] {
+        assert_eq!(db.acquire(key).await, Acquisition::Unverified);
     }
 }
 

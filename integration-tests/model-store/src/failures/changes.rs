@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{FailureClass, StoreError};
 use aftercommit_inbox::dead_letters::{DeadLetter, State};
 use aftercommit_inbox::driver::dead_letters::{HistoryItem, Span};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Scope};
@@ -11,7 +11,7 @@ use super::{successors, table};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
-use crate::rows::{FailureRow, KeyRow, MessageKey};
+use crate::rows::{FailureRow, KeyRow, LeaseRow, MessageKey};
 use crate::session::ModelSession;
 
 /// Whether a row has kept its state since a run began.
@@ -124,6 +124,11 @@ fn replay_row(db: &mut Engine, mut row: FailureRow) -> Executed {
         row.history.push(HistoryItem::action("replayed"));
         if let Some(key) = row.message_key() {
             db.attempts.delete(&key)?;
+            if row.class == Some(FailureClass::Unverified) {
+                let now = db.now();
+                let allow_call = |lease: &mut LeaseRow| (lease.token, lease.expires_at) = (None, now);
+                db.leases.update_if(&key, LeaseRow::is_unverified, allow_call)?;
+            }
         }
     }
     table::put(db, row)
@@ -133,6 +138,9 @@ fn discard_row(db: &mut Engine, row: &FailureRow) -> Executed {
     table::delete_if(db, row.id, |_| true)?;
     let Some(key) = row.message_key() else { return Ok(()) };
     db.attempts.delete(&key)?;
+    if db.leases.get(&key).is_some_and(LeaseRow::is_unverified) {
+        return Ok(());
+    }
     delete_ended_lease(db, &key)
 }
 

@@ -44,17 +44,21 @@ pub(crate) fn id_of(message: &Message) -> String {
     String::from_utf8_lossy(message.id.as_deref().unwrap()).into_owned()
 }
 
-pub(crate) async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<dyn Broker> {
+pub(crate) async fn broker_with(subscription: &Subscription, ids: &[&str]) -> Arc<dyn Broker> {
     let broker = crate::new_broker();
     broker.declare(subscription).await.unwrap();
     publish(&*broker, ids).await;
     broker
 }
 
-pub(crate) async fn publish(broker: &dyn Broker, ids: &[&'static str]) {
+pub(crate) async fn publish(broker: &dyn Broker, ids: &[&str]) {
+    publish_messages(broker, Vec::from_iter(ids.iter().map(|&id| Message::new("").with_id(id.to_owned()))))
+        .await;
+}
+
+pub(crate) async fn publish_messages(broker: &dyn Broker, messages: Vec<Message>) {
     let publisher = broker.publisher().await.unwrap();
-    for id in ids {
-        let message = Message::new("").with_id(*id);
+    for message in messages {
         publisher
             .publish(Outgoing::new(Destination::new("").with_routing_key("orders"), message))
             .await

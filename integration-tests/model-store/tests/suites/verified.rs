@@ -1,32 +1,36 @@
 //! A verified consumer, with applications that keep its rule and others that break it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) mod batches;
+pub(crate) mod broken_rule;
+pub(crate) mod outages;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_conformance::driver::bare;
-use aftercommit_core::{Broker, Failure, MessageId, RetryPolicy, Subscription};
+use aftercommit_core::{Broker, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::dead_letters::{Query, State, StoredFailures};
 use aftercommit_inbox::driver::lease::NoResponse;
 use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
-use aftercommit_inbox::lease::Throttled;
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Running};
-use aftercommit_model_store::{Database, ModelStore, Reply};
+use aftercommit_inbox::lease::{CalleeId, Throttled};
+use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Lease, LeaseHandler, Outcome, Running};
+use aftercommit_model_store::{Change, Connection, Database, Edit, Loss, ModelStore, Reply};
+use async_trait::async_trait;
 use test_support::lease::on_lease;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::interruptions::{SECOND, broker_with, publish};
+use crate::interruptions::{SECOND, broker_with, publish, publish_messages};
 
 trials!(
-    record_after_a_success_is_acknowledged_and_leaves_no_lease,
-    late_record_is_awaited_without_another_call,
-    success_without_a_record_pauses_all_instances_until_they_are_resumed,
-    success_without_a_record_is_not_repeated_after_a_crash,
-    graceful_shutdown_records_the_pause_first,
-    record_after_a_timeout_saves_the_call,
-    error_with_a_record_is_a_dead_letter,
-    error_with_a_record_is_a_dead_letter_although_a_copy_was_acknowledged,
+    first_delivery_takes_no_lease,
+    external_call_holds_a_lease_and_leaves_none,
+    redelivery_waits_for_an_open_claim,
+    id_that_another_type_claims_during_the_call_is_a_dead_letter,
+    late_commit_after_a_timeout_is_applied_without_another_call,
+    timed_out_call_is_not_repeated_within_a_lease_by_any_instance,
+    calls_have_their_number_and_announce_the_last,
     duplicate_is_acknowledged_only_after_a_durable_write,
+    duplicate_whose_record_a_crash_undoes_is_sent,
     throttled_message_spends_no_attempt_and_blocks_no_other,
     throttled_backlog_is_not_sent_at_once,
     unverified_callee_that_writes_records_keeps_the_circuit_breaker_closed,
@@ -39,24 +43,94 @@ fn subscription() -> Subscription {
         .with_retry(RetryPolicy::default().blocking_keys())
 }
 
+struct Call {
+    id: String,
+    at: Instant,
+    attempt: u32,
+    is_last: bool,
+}
+
 /// The callee, with its own connections.
 #[derive(Clone)]
 struct Application {
     store: ModelStore,
-    calls: Arc<Mutex<Vec<String>>>,
+    calls: Arc<Mutex<Vec<Call>>>,
+    /// `None` if it makes external calls.
+    callee: Option<CalleeId>,
+}
+
+/// `respond` takes a call's ids, separated by commas.
+struct Handler<R> {
+    application: Application,
+    respond: R,
+}
+
+#[async_trait]
+impl<R, F> LeaseHandler<ModelStore> for Handler<R>
+where
+    R: Fn(Application, String) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), Failure>> + Send,
+{
+    type Output = ();
+
+    fn callee(&self, _: &Message) -> Option<CalleeId> {
+        self.application.callee
+    }
+
+    async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
+        self.handle_batch(std::slice::from_ref(lease)).await
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        let id = Vec::from_iter(leases.iter().map(Lease::idempotency_key)).join(",");
+        let first = &leases[0];
+        let call = Call {
+            id: id.clone(),
+            at: Instant::now(),
+            attempt: first.attempt(),
+            is_last: first.is_last_attempt(),
+        };
+        self.application.calls.lock().unwrap().push(call);
+        (self.respond)(self.application.clone(), id).await
+    }
+
+    async fn complete(&self, _: &mut Connection, (): &(), _: &Message) -> Result<Handled, Failure> {
+        Ok(Handled::Applied)
+    }
+
+    fn result_without_writes(&self, (): &(), _: &Message) -> Option<Handled> {
+        Some(Handled::Applied)
+    }
 }
 
 impl Application {
     fn new(database: &Database) -> Self {
-        Self { store: database.connect(20), calls: Arc::default() }
+        Self { store: database.connect(20), calls: Arc::default(), callee: Some(CalleeId::unique()) }
     }
 
-    async fn commit(&self, id: &str) {
+    fn external(database: &Database) -> Self {
+        Self { callee: None, ..Self::new(database) }
+    }
+
+    async fn commit(&self, ids: &str) {
+        self.commit_slowly(ids, Duration::ZERO).await;
+    }
+
+    /// `ids` are separated by commas.
+    async fn commit_slowly(&self, ids: &str, work: Duration) {
         let consumer = subscription().consumer;
-        let id = MessageId::new(id).unwrap();
+        let mut ids = Vec::from_iter(ids.split(',').map(|id| MessageId::new(id).unwrap()));
+        ids.sort();
+        let ids = Vec::from_iter(&ids);
         let mut session = self.store.open().await.unwrap();
-        assert_eq!(session.begin_and_claim(&consumer, &[&id]).await.unwrap(), [true]);
-        session.prove_and_commit(&consumer, &[&id]).await.unwrap();
+        assert!(!session.begin_and_claim(&consumer, &ids).await.unwrap().contains(&false));
+        sleep(work).await;
+        session.prove_and_commit(&consumer, &ids).await.unwrap();
+    }
+
+    async fn undo_commit(&self, id: &str) {
+        let edit = Edit::DeleteRecord(subscription().consumer, MessageId::new(id).unwrap());
+        self.store.apply_edit(edit).await.unwrap();
     }
 
     fn commit_after(&self, delay: Duration, id: String) {
@@ -67,8 +141,12 @@ impl Application {
         });
     }
 
+    fn calls_in_order(&self) -> Vec<String> {
+        self.calls.lock().unwrap().iter().map(|call| call.id.clone()).collect()
+    }
+
     fn calls(&self) -> Vec<String> {
-        let mut calls = self.calls.lock().unwrap().clone();
+        let mut calls = self.calls_in_order();
         calls.sort();
         calls
     }
@@ -81,14 +159,7 @@ impl Application {
     where
         F: Future<Output = Result<(), Failure>> + Send,
     {
-        let application = self.clone();
-        let handler = on_lease(move |lease| {
-            let id = lease.idempotency_key().to_owned();
-            application.calls.lock().unwrap().push(id.clone());
-            let response = respond(application.clone(), id);
-            async move { response.await.map(|()| Handled::Applied) }
-        });
-        bare(Consumer::verified(store, handler)).circuit_breaker()
+        bare(Consumer::verified(store, Handler { application: self.clone(), respond })).circuit_breaker()
     }
 }
 
@@ -101,179 +172,164 @@ async fn correct(application: Application, id: String) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn without_record(_: Application, _: String) -> Result<(), Failure> {
-    Ok(())
+fn timed_out() -> Failure {
+    Failure::transient("timed out").with_source(NoResponse::new(true))
 }
 
 async fn pause_reason(store: &ModelStore) -> Option<String> {
     store.consumer_control().pauses(None).await.unwrap().pop().map(|pause| pause.reason)
 }
 
-async fn resume(store: &ModelStore) {
-    assert!(store.consumer_control().resume(&subscription().consumer).await.unwrap());
-}
-
 async fn lag(broker: &Arc<dyn Broker>) -> u64 {
     broker.lag(&subscription()).await.unwrap().unwrap()
 }
 
-async fn record_after_a_success_is_acknowledged_and_leaves_no_lease(database: &Database, store: &ModelStore) {
+fn applied_and_duplicates(running: &Running) -> [u64; 2] {
+    [Outcome::Applied, Outcome::Duplicate].map(|it| running.counts().get(it))
+}
+
+/// The id, class and error of each dead letter, sorted.
+async fn dead_letters(store: &ModelStore) -> Vec<(String, FailureClass, String)> {
+    let page = StoredFailures::new(store).unwrap().list(&Query::default(), None).await.unwrap();
+    let dead_letters = page.letters.into_iter().map(|entry| entry.letter);
+    let mut found = Vec::from_iter(
+        dead_letters.map(|it| (it.message_id.unwrap().to_string(), it.class.unwrap(), it.error.unwrap())),
+    );
+    found.sort_by(|a, b| a.0.cmp(&b.0));
+    found
+}
+
+async fn dead_letter_ids(store: &ModelStore, class: FailureClass) -> Vec<String> {
+    let found = dead_letters(store).await;
+    assert!(found.iter().all(|(_, own, _)| *own == class), "{found:?}");
+    found.into_iter().map(|(id, ..)| id).collect()
+}
+
+/// Delivers two messages and a duplicate, and returns the number of leases that were granted.
+async fn deliver_with_a_duplicate(
+    database: &Database,
+    store: &ModelStore,
+    application: Application,
+) -> usize {
+    let leases = Arc::new(Mutex::new(0));
+    let counter = Arc::clone(&leases);
+    database.set_observer(move |_, change| {
+        *counter.lock().unwrap() += usize::from(matches!(change, Change::LeaseAcquired { .. }));
+    });
     let broker = broker_with(&subscription(), &["a", "b"]).await;
-    let application = Application::new(database);
     let running = start(application.consumer(database.connect(4), correct), &broker).await;
     sleep(SECOND).await;
     publish(&*broker, &["a"]).await;
     sleep(SECOND).await;
     assert_eq!(application.calls(), ["a", "b"]);
-    assert_eq!([Outcome::Applied, Outcome::Duplicate].map(|it| running.counts().get(it)), [2, 1]);
+    assert_eq!(applied_and_duplicates(&running), [2, 1]);
     let entries = store.list(&Default::default(), 10).await.unwrap();
     assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.leases)), [None; 2]);
+    *leases.lock().unwrap()
 }
 
-async fn late_record_is_awaited_without_another_call(database: &Database, store: &ModelStore) {
-    let broker = broker_with(&subscription(), &["a"]).await;
+async fn first_delivery_takes_no_lease(database: &Database, store: &ModelStore) {
+    assert_eq!(deliver_with_a_duplicate(database, store, Application::new(database)).await, 0);
+}
+
+async fn external_call_holds_a_lease_and_leaves_none(database: &Database, store: &ModelStore) {
+    assert_eq!(deliver_with_a_duplicate(database, store, Application::external(database)).await, 2);
+}
+
+async fn redelivery_waits_for_an_open_claim(database: &Database, _: &ModelStore) {
+    let memory = aftercommit_memory::MemoryBroker::with_settings(crate::settings());
+    let broker: Arc<dyn Broker> = Arc::new(memory.clone());
+    broker.declare(&subscription()).await.unwrap();
+    publish(&*broker, &["a"]).await;
     let application = Application::new(database);
-    let early = async |application: Application, id| {
-        application.commit_after(SECOND * 8, id);
+    let slow = async |application: Application, id: String| {
+        application.commit_slowly(&id, SECOND * 20).await;
         Ok(())
     };
-    let running = start(application.consumer(database.connect(4), early), &broker).await;
-    sleep(SECOND * 7).await;
-    assert_eq!(running.counts().get(Outcome::Applied), 0);
-    sleep(SECOND * 600).await;
-    assert_eq!(running.counts().get(Outcome::Applied), 1);
-    assert_eq!((application.calls().len(), pause_reason(store).await), (1, None));
+    let first = start(application.consumer(database.connect(4), slow), &broker).await;
+    sleep(SECOND).await;
+    first.pause();
+    let _second = start(application.consumer(database.connect(4), slow), &broker).await;
+    memory.cut_connections();
+    sleep(SECOND * 60).await;
+    assert_eq!((application.calls().len(), lag(&broker).await), (1, 0));
 }
 
-async fn success_without_a_record_pauses_all_instances_until_they_are_resumed(
+async fn id_that_another_type_claims_during_the_call_is_a_dead_letter(
     database: &Database,
     store: &ModelStore,
 ) {
     let broker = broker_with(&subscription(), &[]).await;
+    publish_messages(&*broker, vec![Message::new("").with_id("a").with_type("cancelled")]).await;
     let application = Application::new(database);
-    let is_fixed = Arc::new(AtomicBool::new(false));
-    let mut instances = Vec::new();
-    for _ in 0..3 {
-        let is_fixed = Arc::clone(&is_fixed);
-        let respond = move |application, id| {
-            let is_fixed = is_fixed.load(Ordering::SeqCst);
-            async move { if is_fixed { correct(application, id).await } else { Ok(()) } }
-        };
-        instances.push(start(application.consumer(database.connect(4), respond), &broker).await);
-    }
-    // Other instances wait for the leases with their copies.
-    for _ in 0..3 {
-        publish(&*broker, &["a", "b"]).await;
-        sleep(SECOND).await;
-    }
-    sleep(SECOND * 600).await;
-    assert!(pause_reason(store).await.unwrap().contains("committed no inbox record"));
-    instances.push(start(application.consumer(database.connect(4), correct), &broker).await);
-    sleep(SECOND * 600).await;
-    assert_eq!(application.calls(), ["a", "b"]);
-    assert_eq!((lag(&broker).await, database.stored_messages().len()), (6, 0));
-
-    is_fixed.store(true, Ordering::SeqCst);
-    resume(store).await;
-    sleep(SECOND * 5).await;
-    assert_eq!(application.calls(), ["a", "a", "b", "b"]);
-    assert_eq!((lag(&broker).await, pause_reason(store).await), (0, None));
+    let finds_other_claim = async |application: Application, id: String| {
+        let consumer = subscription().consumer;
+        let id = MessageId::new(id).unwrap();
+        let record = aftercommit_inbox::driver::store::InboxRecord::new(id.clone(), Some("placed"));
+        let mut session = application.store.open().await.unwrap();
+        session.begin_and_claim_records(&consumer, &[record]).await.unwrap();
+        session.prove_and_commit(&consumer, &[&id]).await.unwrap();
+        Ok(())
+    };
+    let _running = start(application.consumer(database.connect(4), finds_other_claim), &broker).await;
+    sleep(SECOND).await;
+    assert_eq!(dead_letter_ids(store, FailureClass::Invariant).await, ["a"]);
 }
 
-/// A shutdown that times out ends the lanes as a crash would.
-async fn success_without_a_record_is_not_repeated_after_a_crash(database: &Database, store: &ModelStore) {
-    let broker = broker_with(&subscription(), &["a"]).await;
-    let application = Application::new(database);
-    // The second instance takes the lease over, and is killed while it looks for the record too.
-    for lifetime in [SECOND, SECOND * 35] {
-        let consumer =
-            application.consumer(database.connect(4), without_record).shutdown_timeout(SECOND / 100);
-        let running = start(consumer, &broker).await;
-        sleep(lifetime).await;
-        let _ = running.until(async {}).await;
-        assert_eq!(pause_reason(store).await, None);
-    }
-    let _running = start(application.consumer(database.connect(4), correct), &broker).await;
-    sleep(SECOND * 600).await;
-    assert!(pause_reason(store).await.is_some());
-    assert_eq!(application.calls(), ["a"]);
-    resume(store).await;
-    sleep(SECOND * 5).await;
-    assert_eq!((application.calls().len(), lag(&broker).await), (2, 0));
-}
-
-async fn graceful_shutdown_records_the_pause_first(database: &Database, store: &ModelStore) {
-    let broker = broker_with(&subscription(), &["a"]).await;
-    let application = Application::new(database);
-    let running = start(application.consumer(database.connect(4), without_record), &broker).await;
-    running.until(sleep(SECOND)).await.unwrap();
-    assert!(pause_reason(store).await.is_some());
-    assert_eq!(lag(&broker).await, 1);
-}
-
-async fn record_after_a_timeout_saves_the_call(database: &Database, _: &ModelStore) {
-    let broker = broker_with(&subscription(), &["before", "deadline", "later"]).await;
+async fn late_commit_after_a_timeout_is_applied_without_another_call(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["before", "deadline", "later", "stored"]).await;
     let application = Application::new(database);
     let respond = async |application: Application, id: String| {
         let is_hanging = id == "deadline";
-        application.commit_after(if id == "later" { SECOND * 3 } else { Duration::ZERO }, id);
+        let delay = match id.as_str() {
+            "later" => SECOND * 25,
+            // After the lane has stopped waiting, and before the retry.
+            "stored" => SECOND * 33,
+            _ => Duration::ZERO,
+        };
+        application.commit_after(delay, id);
         sleep(if is_hanging { SECOND * 1000 } else { SECOND }).await;
-        Err(Failure::transient("timed out").with_source(NoResponse::default()))
+        Err(timed_out())
     };
     let running = start(application.consumer(database.connect(4), respond), &broker).await;
-    sleep(SECOND * 600).await;
-    assert_eq!(application.calls(), ["before", "deadline", "later"]);
-    assert_eq!([Outcome::Applied, Outcome::Duplicate].map(|it| running.counts().get(it)), [2, 1]);
+    for _ in 0..100 {
+        sleep(SECOND).await;
+        assert!(running.health().is_ready());
+    }
+    assert_eq!(application.calls(), ["before", "deadline", "later", "stored"]);
+    assert_eq!(applied_and_duplicates(&running), [4, 0]);
     assert_eq!(database.stored_messages().len(), 0);
 }
 
-async fn commits_alone(application: Application, id: String) -> Result<(), Failure> {
-    application.commit(&id).await;
-    sleep(SECOND * 10).await;
-    Err(match id.as_str() {
-        "422" => Failure::poison("422"),
-        "429" => Failure::transient("429").with_source(Throttled::default()),
-        _ => Failure::transient("500"),
-    })
+async fn timed_out_call_is_not_repeated_within_a_lease_by_any_instance(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &[]).await;
+    for (application, id) in [(Application::new(database), "a"), (Application::external(database), "b")] {
+        publish(&*broker, &[id]).await;
+        let first =
+            start(application.consumer(database.connect(4), async |_, _| Err(timed_out())), &broker).await;
+        first.until(sleep(SECOND)).await.unwrap();
+        let second = start(application.consumer(database.connect(4), correct), &broker).await;
+        second.until(sleep(SECOND * 60)).await.unwrap();
+        let times = Vec::from_iter(application.calls.lock().unwrap().iter().map(|call| call.at));
+        assert!(
+            matches!(times[..], [first, second] if (30..33).contains(&(second - first).as_secs())),
+            "{times:?}"
+        );
+    }
 }
 
-async fn dead_letter_errors(store: &ModelStore) -> Vec<String> {
-    let page =
-        StoredFailures::new(store).unwrap().list(&Query::default().state(State::Dead), None).await.unwrap();
-    page.letters.into_iter().map(|entry| entry.letter.error.unwrap()).collect()
-}
-
-async fn error_with_a_record_is_a_dead_letter(database: &Database, store: &ModelStore) {
-    let broker = broker_with(&subscription(), &["422", "429", "500"]).await;
+async fn calls_have_their_number_and_announce_the_last(database: &Database, _: &ModelStore) {
+    let subscription = subscription().with_retry(RetryPolicy::new([SECOND; 2]).unwrap());
+    let broker = broker_with(&subscription, &["a"]).await;
     let application = Application::new(database);
-    let running = start(application.consumer(database.connect(4), commits_alone), &broker).await;
-    // The responses arrive during the shutdown.
-    running.until(sleep(SECOND)).await.unwrap();
-    let _running = start(application.consumer(database.connect(4), correct), &broker).await;
-    publish(&*broker, &["500", "good"]).await;
-    sleep(SECOND * 3000).await;
-    assert_eq!(application.calls(), ["422", "429", "500", "good"]);
-    let errors = dead_letter_errors(store).await;
-    assert_eq!(errors.len(), 3);
-    assert!(errors.iter().all(|error| error.contains("possibly without the work")), "{errors:?}");
-}
-
-async fn error_with_a_record_is_a_dead_letter_although_a_copy_was_acknowledged(
-    database: &Database,
-    store: &ModelStore,
-) {
-    let memory = aftercommit_memory::MemoryBroker::with_settings(crate::settings());
-    let broker: Arc<dyn Broker> = Arc::new(memory.clone());
-    broker.declare(&subscription()).await.unwrap();
-    publish(&*broker, &["500"]).await;
-    let application = Application::new(database);
-    let _first = start(application.consumer(database.connect(4), commits_alone), &broker).await;
-    sleep(SECOND).await;
-    let _second = start(application.consumer(database.connect(4), commits_alone), &broker).await;
-    memory.cut_connections();
+    let consumer = application.consumer(database.connect(4), async |_, _| Err(Failure::transient("500")));
+    let _running = consumer.without_circuit_breaker().start(broker, subscription).await.unwrap();
     sleep(SECOND * 60).await;
-    assert_eq!((application.calls().len(), lag(&broker).await), (1, 0));
-    assert_eq!(dead_letter_errors(store).await.len(), 1);
+    let calls = application.calls.lock().unwrap();
+    assert_eq!(
+        Vec::from_iter(calls.iter().map(|call| (call.attempt, call.is_last))),
+        [(1, false), (2, false), (3, true)]
+    );
 }
 
 async fn duplicate_is_acknowledged_only_after_a_durable_write(database: &Database, _: &ModelStore) {
@@ -285,11 +341,26 @@ async fn duplicate_is_acknowledged_only_after_a_durable_write(database: &Databas
         Reply { latency: if is_confirmation { SECOND * 10 } else { Duration::ZERO }, loss: None }
     });
     let running = start(application.consumer(database.connect(4), correct), &broker).await;
-    let acknowledged = || [Outcome::Applied, Outcome::Duplicate].map(|it| running.counts().get(it));
     sleep(SECOND * 5).await;
-    assert_eq!(acknowledged(), [0, 0]);
+    assert_eq!(applied_and_duplicates(&running), [0, 0]);
     sleep(SECOND * 30).await;
-    assert_eq!(acknowledged(), [1, 1]);
+    assert_eq!(applied_and_duplicates(&running), [1, 1]);
+}
+
+async fn duplicate_whose_record_a_crash_undoes_is_sent(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["a"]).await;
+    let application = Application::new(database);
+    application.commit("a").await;
+    database.set_interceptor(|statement| {
+        let is_confirmation = statement.name == "syncing verified records";
+        Reply { latency: Duration::ZERO, loss: is_confirmation.then_some(Loss::Request) }
+    });
+    let running = start(application.consumer(database.connect(4), correct), &broker).await;
+    sleep(SECOND).await;
+    application.undo_commit("a").await;
+    database.set_interceptor(|_| Reply::default());
+    sleep(SECOND * 30).await;
+    assert_eq!((application.calls().len(), applied_and_duplicates(&running)), (1, [1, 0]));
 }
 
 fn throttled() -> Failure {

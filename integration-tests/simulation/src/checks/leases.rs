@@ -7,6 +7,7 @@ use super::{DATABASE_FAULTS, LEASE, Rule, Violation};
 use crate::history::{Call, CallEnd, Event, Exit, Kind, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Mode;
+use crate::scenario::traffic::is_external;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(65);
 
@@ -68,8 +69,12 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                     && grant.instance != Some(holder.number)
                     && message.row.is_none()
             });
+            // A callee's claim makes a repeat harmless, and the rest of a failed batch has to be repeated.
             Rule::NoRepeatedCall.require(
-                holder.settings.mode != Mode::Leased || has_lost_result || is_takeover,
+                holder.settings.mode != Mode::Leased
+                    || (holder.settings.is_verified() && !is_external(number))
+                    || has_lost_result
+                    || is_takeover,
                 "a finished call was repeated",
             )
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId, RouteSummary};
 use aftercommit_inbox::driver::Session as _;
-use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::driver::lease::{NoResponse, Unreachable};
+use aftercommit_inbox::lease::CalleeId;
 use aftercommit_inbox::{
     BatchHandler, Consumer, Handled, Handler, InboxStore as _, Lease, LeaseHandler, sequenced,
 };
@@ -20,7 +21,7 @@ use super::recorder::Recorder;
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Mode, Order, RETENTION, Settings};
-use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, USUAL_TYPE, number_of};
+use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, USUAL_TYPE, is_external, number_of};
 
 const MAX_BATCH: usize = 10;
 const CALLEE_BACKOFF: Duration = Duration::from_millis(500);
@@ -80,6 +81,7 @@ pub(super) fn consumer(
         has_route: settings.has_route,
         ignores_others: settings.ignores_others,
         callee,
+        callee_id: CalleeId::unique(),
     };
     let mut consumer = match settings.mode {
         Mode::Leased if settings.is_verified() => Consumer::verified(store, handler),
@@ -88,7 +90,7 @@ pub(super) fn consumer(
         _ if settings.is_sequenced => Consumer::new(store.clone(), sequenced(store, name, handler)),
         _ => Consumer::new(store, handler),
     };
-    if matches!(settings.mode, Mode::SharedTransaction | Mode::BatchHandler) {
+    if matches!(settings.mode, Mode::SharedTransaction | Mode::BatchHandler) || settings.sends_batches() {
         consumer = consumer.max_batch(MAX_BATCH);
     }
     if let Some(lanes) = settings.lanes {
@@ -138,6 +140,7 @@ struct Billing {
     ignores_others: bool,
     /// The pool of the program that a verified consumer calls.
     callee: Option<ModelStore>,
+    callee_id: CalleeId,
 }
 
 /// Records the end of a call, also of one that is dropped.
@@ -199,6 +202,45 @@ impl Billing {
         lease: Option<&Lease>,
         continues_batch: bool,
     ) -> Result<(), Failure> {
+        let (mut guard, end) = self.work(message, lease, continues_batch).await?;
+        if let Some(lease) = lease.filter(|_| end == CallEnd::Succeeded) {
+            self.commit(std::slice::from_ref(lease)).await;
+        }
+        guard.end = end;
+        self.respond(guard.number, end).await
+    }
+
+    /// A verified callee's transaction for several messages. It commits all or none.
+    async fn call_with_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        let mut guards = Vec::new();
+        let mut last = (0, CallEnd::Succeeded);
+        for lease in leases {
+            let (mut guard, end) = self.work(lease.message(), Some(lease), !guards.is_empty()).await?;
+            last = (guard.number, end);
+            if end != CallEnd::Succeeded {
+                guard.end = end;
+                break;
+            }
+            guards.push(guard);
+        }
+        let (number, end) = last;
+        if end == CallEnd::Succeeded {
+            self.commit(leases).await;
+        }
+        for guard in &mut guards {
+            guard.end = CallEnd::Succeeded;
+        }
+        drop(guards);
+        self.respond(number, end).await
+    }
+
+    /// Returns how the call is going to end.
+    async fn work(
+        &self,
+        message: &Message,
+        lease: Option<&Lease>,
+        continues_batch: bool,
+    ) -> Result<(CallGuard<'_>, CallEnd), Failure> {
         let World { scenario, recorder, application, .. } = &*self.world;
         let (number, behaviour) = self.identify(message)?;
         let is_intact = is_copy_of(message, &scenario.traffic.message(number))
@@ -207,7 +249,7 @@ impl Billing {
             number,
             Step::Called(Call { is_intact, may_have_run: lease.map(Lease::may_have_run), continues_batch }),
         );
-        let mut guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
+        let guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
         // The dependency decides when the request arrives, so a slow call can succeed during an outage.
         let end = match behaviour {
             _ if scenario.traffic.is_ignored(number) => CallEnd::Succeeded,
@@ -225,12 +267,17 @@ impl Billing {
             _ => CallEnd::Succeeded,
         };
         tokio::time::sleep(scenario.traffic.messages[number].work).await;
-        if let Some((callee, lease)) = self.callee.as_ref().zip(lease).filter(|_| end == CallEnd::Succeeded) {
-            while commit_in_callee(callee, lease).await.is_err() {
-                tokio::time::sleep(CALLEE_BACKOFF).await;
-            }
+        Ok((guard, end))
+    }
+
+    async fn commit(&self, leases: &[Lease]) {
+        let Some(callee) = &self.callee else { return };
+        while commit_in_callee(callee, leases).await.is_err() {
+            tokio::time::sleep(CALLEE_BACKOFF).await;
         }
-        guard.end = end;
+    }
+
+    async fn respond(&self, number: usize, end: CallEnd) -> Result<(), Failure> {
         let loses_response = self.callee.is_some() && number.is_multiple_of(LOST_RESPONSE_EVERY);
         match end {
             CallEnd::Succeeded if loses_response => {
@@ -238,6 +285,7 @@ impl Billing {
             }
             CallEnd::Succeeded => Ok(()),
             CallEnd::NamedDelay => Err(Failure::transient("too many requests").retry_after(NAMED_DELAY)),
+            CallEnd::ReportedOutage if self.callee.is_some() => Err(self.unreachable()),
             CallEnd::ReportedOutage => Err(Failure::infrastructure("the dependency is unavailable")),
             CallEnd::Crashed => {
                 self.process.exit(Exit::Killed);
@@ -245,6 +293,15 @@ impl Billing {
             }
             _ => Err(Failure::transient("the request failed")),
         }
+    }
+
+    fn unreachable(&self) -> Failure {
+        const REASON: &str = "the callee accepts no connection";
+        let recorder = Arc::clone(&self.world.recorder);
+        Unreachable::failure(REASON.to_owned(), move || {
+            let is_down = recorder.is_active(Fault::ReportedOutage);
+            Box::pin(std::future::ready(if is_down { Err(Failure::infrastructure(REASON)) } else { Ok(()) }))
+        })
     }
 
     async fn write(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
@@ -272,14 +329,21 @@ impl Billing {
     }
 }
 
-async fn commit_in_callee(store: &ModelStore, lease: &Lease) -> Result<(), BoxError> {
-    let id = MessageId::new(lease.idempotency_key())?;
+async fn commit_in_callee(store: &ModelStore, leases: &[Lease]) -> Result<(), BoxError> {
+    let Some(consumer) = leases.first().map(Lease::consumer) else { return Ok(()) };
+    let mut ids: Vec<&MessageId> = leases.iter().map(Lease::message_id).collect();
+    ids.sort_unstable();
     let mut session = store.open().await?;
-    if session.begin_and_claim(lease.consumer(), &[&id]).await? != [true] {
+    let is_new = session.begin_and_claim(consumer, &ids).await?;
+    let claimed: Vec<&MessageId> =
+        ids.into_iter().zip(is_new).filter_map(|(id, is_new)| is_new.then_some(id)).collect();
+    if claimed.is_empty() {
         return Ok(session.rollback().await?);
     }
-    session.connection().write(id.as_str()).await?;
-    Ok(session.prove_and_commit(lease.consumer(), &[&id]).await?)
+    for id in leases.iter().map(Lease::message_id).filter(|id| claimed.contains(id)) {
+        session.connection().write(id.as_str()).await?;
+    }
+    Ok(session.prove_and_commit(consumer, &claimed).await?)
 }
 
 fn is_copy_of(message: &Message, original: &Message) -> bool {
@@ -346,6 +410,14 @@ impl LeaseHandler<ModelStore> for Billing {
 
     fn routes(&self) -> Option<Vec<RouteSummary>> {
         self.summaries()
+    }
+
+    fn callee(&self, message: &Message) -> Option<CalleeId> {
+        number_of(message).filter(|number| !is_external(*number)).map(|_| self.callee_id)
+    }
+
+    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
+        self.call_with_batch(leases).await
     }
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {

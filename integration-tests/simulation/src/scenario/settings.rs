@@ -142,6 +142,11 @@ impl Settings {
         self.has_callee && self.mode == Mode::Leased && self.storage == Storage::Database
     }
 
+    /// With the default of 16 lanes, batches would be rare.
+    pub(crate) fn sends_batches(self) -> bool {
+        self.is_verified() && self.lanes.is_some()
+    }
+
     pub(crate) const fn leaves_new_type(self) -> bool {
         self.ignores_others && !self.has_route
     }
@@ -225,6 +230,7 @@ impl std::fmt::Display for Settings {
             (self.is_service, "service"),
             (!self.states_order, "order_not_stated"),
             (self.is_verified(), "verified"),
+            (self.sends_batches(), "batched_calls"),
             (self.has_breaker, "breaker"),
             (self.has_retention, "retention"),
             (self.derives_key, "derived_key"),

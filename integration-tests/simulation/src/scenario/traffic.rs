@@ -199,3 +199,8 @@ fn rare_arrivals(random: &mut Random, end: Duration, faults: &[Scheduled]) -> Ve
     times.sort_unstable();
     times
 }
+
+/// Whether a verified consumer's callee makes an external call for this message, which therefore needs a lease.
+pub(crate) const fn is_external(number: usize) -> bool {
+    number.is_multiple_of(4)
+}

@@ -5,12 +5,12 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, Finding, StoreError};
+use aftercommit_core::{ConsumerName, Fault, Finding, MessageId, StoreError};
 use aftercommit_inbox::driver::admin::{InboxEntry, InboxFilter, Role, Summary};
 use aftercommit_inbox::driver::control::ConsumerControl;
 use aftercommit_inbox::driver::dead_letters::FailureAdmin;
 use aftercommit_inbox::driver::failures::FailureStore;
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall};
 use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::driver::store::SharedState;
 use aftercommit_inbox::driver::{Advance, InboxAdmin, LeaseStore, RetentionStore};
@@ -102,10 +102,9 @@ erase! {
     async fn complete_lease(db: &mut AnySession => typed_connection, key: &LeaseKey)
         -> Result<Result<(), NotHeld>>;
     async fn complete_leases(db: &mut AnySession => typed_connection, keys: &[&LeaseKey]) -> Result<bool>;
-    async fn verify_records(session: &mut AnySession => typed_session, keys: &[&LeaseKey]) -> Result<Vec<bool>>;
-    async fn sync_records(session: &mut AnySession => typed_session) -> Result<()>;
-    async fn replace_token(
-        session: &mut AnySession => typed_session, key: &LeaseKey, token: &str, duration: Duration
+    async fn look_up(session: &mut AnySession => typed_session, request: &LookupRequest<'_>) -> Result<Lookup>;
+    async fn record_call(
+        session: &mut AnySession => typed_session, consumer: &ConsumerName, ids: &[&MessageId], call: &PastCall
     ) -> Result<()>;
 }
 

@@ -12,9 +12,15 @@ use crate::service::query;
 /// Takes a request's message id, and returns the response's status.
 type Handler = Arc<dyn Fn(&str) -> u16 + Send + Sync>;
 
+struct Request {
+    id: String,
+    /// The content type, the encoding if there is one, and the body.
+    content: String,
+}
+
 pub(super) struct Application {
     port: Reserved,
-    requests: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
     handler: Arc<Mutex<Handler>>,
 }
 
@@ -52,22 +58,33 @@ impl Application {
 
     /// The message id of each request, sorted.
     pub(super) fn requests(&self) -> Vec<String> {
-        let mut requests = self.requests.lock().unwrap().clone();
-        requests.sort();
-        requests
+        self.sorted(|request| request.id.clone())
+    }
+
+    pub(super) fn contents(&self) -> Vec<String> {
+        self.sorted(|request| request.content.clone())
+    }
+
+    fn sorted(&self, part: fn(&Request) -> String) -> Vec<String> {
+        let mut parts = Vec::from_iter(self.requests.lock().unwrap().iter().map(part));
+        parts.sort();
+        parts
     }
 }
 
 /// The response's body repeats the request's head.
-fn serve(mut stream: &TcpStream, requests: &Mutex<Vec<String>>, handler: &Mutex<Handler>) -> Option<()> {
+fn serve(mut stream: &TcpStream, requests: &Mutex<Vec<Request>>, handler: &Mutex<Handler>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     loop {
         let lines = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
         let head = Vec::from_iter(lines);
         let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name));
-        reader.read_exact(&mut vec![0; header("content-length: ")?.parse().ok()?]).ok()?;
+        let mut body = vec![0; header("content-length: ")?.parse().ok()?];
+        reader.read_exact(&mut body).ok()?;
         let id = header("webhook-id: c:")?;
-        requests.lock().unwrap().push(id.to_owned());
+        let encoding = header("content-encoding: ").unwrap_or("");
+        let content = format!("{}{encoding} {}", header("content-type: ")?, String::from_utf8_lossy(&body));
+        requests.lock().unwrap().push(Request { id: id.to_owned(), content });
         let handler = Arc::clone(&handler.lock().unwrap());
         let status = handler(id);
         let body = if status == 204 {

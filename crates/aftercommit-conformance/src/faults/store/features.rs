@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall};
 use aftercommit_inbox::driver::retention::{ProgressReport, Prune, Recorded, SourceProgress};
 use aftercommit_inbox::driver::{LeaseStore, RetentionStore};
 use async_trait::async_trait;
@@ -54,26 +54,22 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         self.inner.complete_leases(db, keys).await
     }
 
-    async fn verify_records(
+    async fn look_up(
         &self,
         session: &mut Self::Session,
-        keys: &[&LeaseKey],
-    ) -> Result<Vec<bool>, StoreError> {
-        self.available()?.verify_records(&mut session.inner, keys).await
+        request: &LookupRequest<'_>,
+    ) -> Result<Lookup, StoreError> {
+        self.available()?.look_up(&mut session.inner, request).await
     }
 
-    async fn sync_records(&self, session: &mut Self::Session) -> Result<(), StoreError> {
-        self.available()?.sync_records(&mut session.inner).await
-    }
-
-    async fn replace_token(
+    async fn record_call(
         &self,
         session: &mut Self::Session,
-        key: &LeaseKey,
-        token: &str,
-        duration: Duration,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        call: &PastCall,
     ) -> Result<(), StoreError> {
-        self.available()?.replace_token(&mut session.inner, key, token, duration).await
+        self.available()?.record_call(&mut session.inner, consumer, ids, call).await
     }
 }
 

@@ -18,7 +18,7 @@ use super::statements::SHORT_LOCK_TIMEOUT;
 use super::syntax::{DIALECT, NOW, text};
 use crate::dialect::forwarding::impl_lease_store;
 use crate::executor::{Row, list};
-use crate::lease::{Status, acquisitions, complete_all, find, status};
+use crate::lease::{Status, acquisitions, complete_all, find, is_available, status};
 
 /// The condition that selects a lease, and the one that also requires its token.
 fn conditions(key: &LeaseKey) -> (String, String) {
@@ -81,14 +81,13 @@ impl_lease_store!(
                 ("expires_at", &end),
             ]
             .map(|(column, new)| format!("{column} = if(expires_at <= {NOW}, {new}, {column})"));
-            // The rows are sorted, so that concurrent acquisitions do not deadlock. The second condition spares the callers that poll a live
-            // lease from locking its row.
+            // The rows are sorted, so that concurrent acquisitions do not deadlock.
             let sql = format!(
                 "{SHORT_LOCK_TIMEOUT}; \
                  INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at, has_bare_key) \
                  {wanted} SELECT consumer, id, own, {end}, false FROM w \
-                 WHERE {record} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
-                find("expires_at", "leases"),
+                 WHERE {record} IS NULL AND {} ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
+                is_available(NOW),
                 list(changes),
                 status(&DIALECT.clock, &record),
             );

@@ -14,6 +14,8 @@ pub(super) const DIALECT: Dialect = Dialect {
     },
     any_of: None,
     least: "least",
+    // The upper bits of `uuid_short` are the time at which the server started.
+    server_run: "concat(@@hostname, ' ', @@server_id, ' ', uuid_short() >> 24)",
     for_update: "FOR UPDATE",
     for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
     is_mysql: true,

@@ -11,6 +11,7 @@ pub(super) const DIALECT: Dialect = Dialect {
     contains: |column, text| format!("instr(lower({column}), {text}) > 0"),
     any_of: Some(|query| format!("IN ({query})")),
     least: "min",
+    server_run: "''",
     for_update: "",
     for_update_skip_locked: "",
     is_mysql: false,

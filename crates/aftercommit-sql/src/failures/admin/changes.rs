@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_core::{ConsumerName, FailureClass, MessageId, StoreError};
 use aftercommit_inbox::dead_letters::{DeadLetter, State};
 use aftercommit_inbox::driver::dead_letters::{HistoryItem, Span};
 use aftercommit_inbox::driver::failures::{KeyId, Record, Scope, cause};
@@ -13,6 +13,7 @@ use crate::failures::auto_replays::NO_TRIGGER;
 use crate::failures::keys::{delete_empty_keys, key_ids};
 use crate::failures::storing::insert_new;
 use crate::failures::successors;
+use crate::verifying::is_unverified;
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;
@@ -50,6 +51,8 @@ pub(super) async fn apply(
         ));
         if state == State::Dead {
             sql.extend(messages(dialect, &rows).iter().map(|of| delete_attempts(of)));
+            let unverified = rows.iter().filter(|row| row.text(3) == Some(FailureClass::Unverified.as_str()));
+            sql.extend(messages(dialect, unverified).iter().map(|of| allow_call(dialect, of)));
         }
     }
     if !discard.is_empty() {
@@ -58,7 +61,8 @@ pub(super) async fn apply(
         sql.push(dialect.delete("{failures}", "PRIMARY", "id", ids.iter().map(i64::to_string)));
         for of in messages(dialect, &rows) {
             sql.push(delete_attempts(&of));
-            sql.push(delete_leases(dialect, &of));
+            // Another copy of a message whose work may have been done must not be sent either.
+            sql.push(format!("{} AND NOT ({})", delete_leases(dialect, &of), is_unverified()));
         }
         changed.extend(ids);
     }
@@ -95,7 +99,7 @@ pub(super) async fn dead_letter(db: &mut dyn Executor, ids: &[i64]) -> Result<Ve
 /// Locks those of the selected rows that still have one of the locked keys.
 fn lock_rows(dialect: &Dialect, selected: &str, keys: &[KeyId]) -> String {
     format!(
-        "SELECT id, consumer_name, message_id FROM {{failures}} {} WHERE {selected} AND key_id || '' IN ({}) {}",
+        "SELECT id, consumer_name, message_id, failure_class FROM {{failures}} {} WHERE {selected} AND key_id || '' IN ({}) {}",
         dialect.using("PRIMARY"),
         list(keys.iter().map(|key| format!("'{key}'"))),
         dialect.for_update
@@ -166,9 +170,9 @@ fn history(items: impl IntoIterator<Item = HistoryItem>) -> String {
 }
 
 /// For each consumer of these rows, which have the id, consumer and message id, a condition that selects their messages.
-fn messages(dialect: &Dialect, rows: &[Row]) -> Vec<String> {
+fn messages<'a>(dialect: &Dialect, rows: impl IntoIterator<Item = &'a Row>) -> Vec<String> {
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
-    for (consumer, id) in rows.iter().filter_map(|row| row.text(1).zip(row.text(2))) {
+    for (consumer, id) in rows.into_iter().filter_map(|row| row.text(1).zip(row.text(2))) {
         consumers.entry(consumer).or_default().push(id);
     }
     consumers.into_iter().map(|(consumer, ids)| messages_of(dialect, consumer, ids)).collect()
@@ -184,6 +188,15 @@ fn messages_of<'a>(dialect: &Dialect, consumer: &str, ids: impl IntoIterator<Ite
 
 fn delete_attempts(messages: &str) -> String {
     format!("DELETE FROM {{attempts}} WHERE {messages}")
+}
+
+/// Lets messages be sent again after a success without an inbox record.
+fn allow_call(dialect: &Dialect, messages: &str) -> String {
+    format!(
+        "UPDATE {{leases}} SET token = NULL, expires_at = {} WHERE {messages} AND {}",
+        dialect.clock.now,
+        is_unverified()
+    )
 }
 
 /// A live lease belongs to a handler that is running another copy of the message.
