@@ -138,8 +138,8 @@ impl Endpoint {
 
     /// States that the application makes an external call, such as a payment, outside the transaction of its inbox record.
     ///
-    /// That record cannot exclude a concurrent duplicate then. So every request holds a lease, a redelivery waits for it, and the
-    /// messages are sent singly. Default: a first delivery takes no lease.
+    /// That record cannot exclude a concurrent duplicate then. So every request holds a lease, a redelivery waits for it, and each
+    /// message has its own request and connection. Default: a first delivery takes no lease.
     #[must_use]
     pub fn external(self) -> Self {
         Self { callee: None, ..self }
@@ -203,7 +203,7 @@ impl Endpoint {
 
     async fn send(&self, request: Request<Bytes>) -> Result<(), Failure> {
         let target = self.target();
-        match self.client.send(request).await {
+        match self.client.send(request, !target.is_external).await {
             Ok(response) => target.decide(&response),
             Err(SendError::Lost(error)) => Err(target.lost(&*error)),
             Err(SendError::TimedOut(limit)) => Err(target.timed_out(limit)),

@@ -31,7 +31,6 @@
 
 mod batch;
 mod client;
-mod connector;
 mod endpoint;
 mod event;
 mod html;

@@ -4,7 +4,8 @@
 #[cfg(feature = "sqlite")]
 pub(super) async fn sqlite() -> (aftercommit::sql::SqliteInbox, tempfile::TempDir) {
     let folder = tempfile::tempdir().unwrap();
-    let store = aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()).await.unwrap();
+    let store =
+        aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()).await.unwrap();
     (store, folder)
 }
 

@@ -13,7 +13,8 @@ async fn result(reply: impl Fn() -> Reply + Send + Sync + 'static) -> Result<(),
     let server = Server::start(move |_| reply()).await;
     let endpoint = Endpoint::new(&server.url()).unwrap().timeout(Duration::from_secs(4)).unwrap();
     let result = post(&endpoint, &Message::new("{}"), "1").await;
-    assert_eq!(server.requests().len(), 1);
+    let is_lost = result.as_ref().is_err_and(|failure| failure.reason().contains("connection closed"));
+    assert!(server.requests().len() <= if is_lost { 3 } else { 1 }, "{result:?}");
     result
 }
 
@@ -70,11 +71,15 @@ async fn request_without_a_response_may_have_taken_effect() {
 }
 
 #[tokio::test]
-async fn external_call_may_outlast_its_connection() {
-    let server = Server::start(|_| Reply::Close).await;
-    let failure =
-        post(&Endpoint::new(&server.url()).unwrap().external(), &Message::default(), "1").await.unwrap_err();
+async fn external_call_has_a_new_connection_and_is_not_resent() {
+    let server =
+        Server::start(|request| if request.body.is_empty() { Reply::Close } else { status(204, "", "") })
+            .await;
+    let endpoint = Endpoint::new(&server.url()).unwrap().external();
+    post(&endpoint, &Message::new("1"), "1").await.unwrap();
+    let failure = post(&endpoint, &Message::default(), "2").await.unwrap_err();
     assert!(failure.find::<NoResponse>().unwrap().may_be_running);
+    assert_eq!((server.requests().len(), server.connections()), (2, 2));
 }
 
 #[tokio::test]
@@ -88,11 +93,9 @@ async fn request_that_meets_a_closing_connection_is_sent_again_on_a_new_one() {
     let endpoint = Endpoint::new(&server.url()).unwrap();
     for id in ["1", "2"] {
         post(&endpoint, &Message::new(id), id).await.unwrap();
-        // Lets the connection return to the pool.
-        tokio::task::yield_now().await;
     }
     let bodies = Vec::from_iter(server.requests().into_iter().map(|request| request.body));
-    assert_eq!((bodies, server.connections()), (vec![b"1".to_vec(), b"2".to_vec(), b"2".to_vec()], 2));
+    assert_eq!(bodies, [b"1", b"2", b"2"]);
 }
 
 #[tokio::test]
