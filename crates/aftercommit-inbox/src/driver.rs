@@ -67,7 +67,7 @@ pub mod lease {
     pub use crate::lease::handler::Leased;
     pub use crate::lease::router::RouteOutput;
     pub use crate::lease::store::{
-        Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall, UNVERIFIED,
+        Acquisition, LeaseKey, LeaseState, Lookup, LookupRequest, NotHeld, PastCall, UNVERIFIED,
     };
     pub use crate::lease::verifying::{NoResponse, RECORD_WAIT, Refused, Unreachable};
 }

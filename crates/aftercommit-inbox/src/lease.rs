@@ -28,7 +28,7 @@ pub(crate) use completion::Leasing;
 pub use handler::{LeaseHandler, leased};
 pub use router::LeaseRouter;
 pub(crate) use store::{
-    Acquisition, LeaseKey, LeaseStore, Lookup, LookupRequest, NotHeld, PastCall, new_token,
+    Acquisition, LeaseKey, LeaseState, LeaseStore, Lookup, LookupRequest, NotHeld, PastCall, new_token,
 };
 pub use verifying::{CalleeId, Throttled};
 pub(crate) use verifying::{NoResponse, RECORD_WAIT, Refused, Unreachable};
@@ -48,7 +48,6 @@ pub struct Lease {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attempt {
     pub(crate) number: u32,
-    pub(crate) may_have_run: bool,
     pub(crate) is_last: bool,
 }
 
@@ -61,8 +60,7 @@ impl Lease {
         is_last: bool,
     ) -> Self {
         let key = Arc::new(LeaseKey { consumer, id: id.clone(), token: String::new() });
-        // Such a call leaves no trace if its process crashes.
-        let attempt = Attempt { number: 1, may_have_run: true, is_last };
+        let attempt = Attempt { number: 1, is_last };
         Self { key, attempt, idempotency_key: id, message, valid_until: None }
     }
 
@@ -108,10 +106,11 @@ impl Lease {
         self.attempt.is_last
     }
 
-    /// Whether an earlier attempt may have had its effect.
+    /// Whether an earlier attempt may have had its effect. It is always true for a call that [needs no lease](LeaseHandler::callee),
+    /// because a crash leaves no trace of that.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
-        self.attempt.may_have_run
+        self.attempt.number > 1 || self.valid_until.is_none()
     }
 
     /// The message.

@@ -1,7 +1,7 @@
 //! The SQL of verified consumers, for every database.
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
-use aftercommit_inbox::driver::lease::{Lookup, LookupRequest, PastCall, UNVERIFIED};
+use aftercommit_inbox::driver::lease::{LeaseState, Lookup, LookupRequest, PastCall, UNVERIFIED};
 use aftercommit_inbox::driver::store::InboxRecord;
 
 use crate::durability::own_write;
@@ -47,8 +47,9 @@ fn lookup_query(dialect: &Dialect, request: &LookupRequest<'_>) -> String {
     let messages = dialect.of_messages(request.consumer, &request.ids);
     format!(
         "{server_run}; SELECT {RECORD}, message_id, event_type FROM {{messages}} WHERE {messages} AND {} IS NOT NULL; \
-         SELECT {LEASE}, message_id FROM {{leases}} WHERE {messages}",
-        dialect.record()
+         SELECT {LEASE}, message_id, expires_at > {} FROM {{leases}} WHERE {messages}",
+        dialect.record(),
+        dialect.clock.now
     )
 }
 
@@ -60,7 +61,9 @@ fn decode(rows: &[Row]) -> Lookup {
             (Some(RECORD), Ok(id)) => {
                 drop(lookup.records.insert(id.clone(), InboxRecord::new(id, row.text(2))))
             }
-            (Some(LEASE), Ok(id)) => drop(lookup.leased.insert(id)),
+            (Some(LEASE), Ok(id)) => {
+                lookup.leases.insert(id, if row.is_true(2) { LeaseState::Live } else { LeaseState::Ended });
+            }
             _ => {}
         }
     }

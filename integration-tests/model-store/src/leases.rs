@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::LeaseStore;
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, Lookup, LookupRequest, NotHeld, PastCall};
+use aftercommit_inbox::driver::lease::{
+    Acquisition, LeaseKey, LeaseState, Lookup, LookupRequest, NotHeld, PastCall,
+};
 use aftercommit_inbox::driver::store::CLAIM_LOCK_TIMEOUT;
 use async_trait::async_trait;
 
@@ -155,7 +157,10 @@ impl LeaseStore for ModelStore {
             lookup.server_run = db.restarts.to_string();
             for key @ (_, id) in &keys {
                 lookup.records.extend(db.records.get(key).map(|row| (id.clone(), row.record.clone())));
-                lookup.leased.extend(db.leases.contains(key).then(|| id.clone()));
+                let state = |lease: &LeaseRow| {
+                    if lease.expires_at > db.now() { LeaseState::Live } else { LeaseState::Ended }
+                };
+                lookup.leases.extend(db.leases.get(key).map(|lease| (id.clone(), state(lease))));
             }
             for holder in &holders {
                 if db.records.contains(&holder.0) {

@@ -95,7 +95,7 @@ pub(crate) enum Step {
 pub(crate) struct Call {
     /// Whether the message is as it was published, and in lease mode has the expected idempotency key.
     pub(crate) is_intact: bool,
-    /// In lease mode, what the lease reports.
+    /// What its lease reports, if it has one.
     pub(crate) may_have_run: Option<bool>,
     /// Whether a batch handler has already begun with another message.
     pub(crate) continues_batch: bool,

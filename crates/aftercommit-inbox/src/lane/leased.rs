@@ -20,7 +20,8 @@ use crate::handler::mode::Mode;
 use crate::job::{Failed, Job, Verdict, unrecorded};
 use crate::lane::calls::Pending;
 use crate::lane::missing_records::unverified;
-use crate::lane::reused_id::ReusedId;
+use crate::lane::reused_id::{ReusedId, unless_reused};
+use crate::lane::verified::verdict_before_call;
 use crate::lane::{Lane, MAX_OUTAGE_RECHECK};
 use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
@@ -31,7 +32,7 @@ use crate::store::{ClaimHeld, is_caused_by};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.
-pub(super) const MIN_RECHECK: Duration = Duration::from_millis(200);
+const MIN_RECHECK: Duration = Duration::from_millis(200);
 pub(super) const MAX_RECHECK: Duration = Duration::from_secs(1);
 /// How long a lane takes no message after a [`Throttled`] call. It would otherwise move a whole backlog into the retries at once.
 const THROTTLED_DELAY: Duration = Duration::from_secs(1);
@@ -43,10 +44,9 @@ impl Lane {
     pub(super) async fn process_leased(&mut self, leasing: &Leasing, jobs: Vec<Job>) {
         let mut pending = Pending(jobs.into_iter().map(|job| with_callee(leasing, job)).collect());
         while let Some((callee, jobs)) = pending.next_call() {
-            let mut jobs = self.unblocked(jobs);
             if callee.is_some() {
-                self.process_jobs(jobs).await;
-            } else if let Some(job) = jobs.pop() {
+                self.process_call(jobs).await;
+            } else if let Some(job) = self.unblocked(jobs).pop() {
                 self.process_with_lease(leasing, job).await;
             }
         }
@@ -75,7 +75,14 @@ impl Lane {
     /// Settles a job whose handler is not called, with the reason from [`take_lease`](Self::take_lease).
     pub(super) async fn settle_without_lease(&mut self, job: Job, verdict: Verdict) {
         let verdict = match verdict {
-            Verdict::Duplicate if self.mode.is_verified() => return self.settle_recorded(vec![job]).await,
+            Verdict::Duplicate if self.mode.is_verified() => {
+                match self.verify(std::slice::from_ref(&job)).await {
+                    Some(lookup) => {
+                        unless_reused(&job, lookup.records.get(&job.id), verdict_before_call(&job, &lookup))
+                    }
+                    None => Verdict::Stopped,
+                }
+            }
             Verdict::Duplicate => self.verdict_of_recorded(&job).await,
             verdict => verdict,
         };
@@ -121,9 +128,7 @@ impl Lane {
                     if is_bare { key.id.clone() } else { idempotency_key(&key.consumer, &key.id) };
                 let duration = self.context.settings.lease;
                 let is_repeat = attempt > 1;
-                // Before a route needed leases, a call that ended in a crash left no trace.
-                let may_have_run = is_repeat || (self.mode.is_verified() && self.is_suspect(job));
-                let attempt = Attempt { number: attempt, may_have_run, is_last: self.is_last_attempt(0) };
+                let attempt = Attempt { number: attempt, is_last: self.is_last_attempt(0) };
                 let grant = Grant { key, attempt, idempotency_key, duration, requested_at };
                 self.held = Some(hold(leasing, grant, job));
                 if is_repeat { self.check_attempts(job).await } else { Ok(()) }

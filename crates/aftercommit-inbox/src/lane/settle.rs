@@ -15,8 +15,8 @@ use crate::store::{ClaimHeld, Failures, PartlyApplied, is_caused_by};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
-const RECORDED_BY_CALLEE: &str = "the application has committed the inbox record all the same, possibly without the work. A replay skips \
-    the message; if the work is missing, first delete its row from inbox_messages";
+const RECORDED_BY_CALLEE: &str = "the application has committed the inbox record all the same, possibly without the work, or for a \
+    concurrent copy. A replay skips the message; if the work is missing, first delete its row from inbox_messages";
 
 impl Lane {
     /// Acknowledgements go first, because recording a failure may have to wait for the database.

@@ -13,21 +13,18 @@
 use std::sync::Arc;
 
 use aftercommit_core::driver::{chain, inert, trace};
-use aftercommit_core::{Failure, FailureClass, MessageId, StoreError};
+use aftercommit_core::{Failure, FailureClass, MessageId};
 use tokio::time::Instant;
 
 use super::Lane;
-use super::leased::{MAX_RECHECK, MIN_RECHECK};
 use super::plan::{BatchPlan, Group};
 use super::reused_id::unless_reused;
-use super::transaction::claim;
 use crate::failures::stored_rows;
 use crate::handler::Handled;
 use crate::handler::call::{CallError, call_with_deadline, in_span};
 use crate::job::{Failed, Job, Verdict};
 use crate::lease::offload::offload;
 use crate::lease::{Lease, Leasing, Lookup, NoResponse, Throttled};
-use crate::store::{ClaimHeld, PartlyApplied, is_caused_by};
 
 const OWN_WRITES: &str = "the handler has writes for its completion, which a verified consumer cannot commit; use Consumer::leased";
 const UNDONE: &str =
@@ -116,69 +113,57 @@ impl Lane {
         let may_run = has_lease || self.wait_for_rate_limit(&group.jobs).await.is_some();
         let lookup = if may_run { self.look_up(&group.jobs).await } else { None };
         self.connection.is_completing = false;
+        let lookup = match lookup {
+            Some(lookup) => self.acknowledge_recorded(&mut group.jobs, lookup).await,
+            None => None,
+        };
         let Some(lookup) = lookup else {
             self.settle_each(std::mem::take(&mut group.jobs), || Verdict::Stopped).await;
             return None;
         };
-        let recorded = Vec::from_iter(group.jobs.extract_if(.., |job| lookup.records.contains_key(&job.id)));
-        if !recorded.is_empty() {
-            self.settle_recorded(recorded).await;
-            group.jobs = self.unblocked(std::mem::take(&mut group.jobs));
-        }
-        if has_lease || group.jobs.is_empty() {
+        // A record that is left belongs to a message of another type.
+        let is_known =
+            |job: &Job| lookup.leases.contains_key(&job.id) || lookup.records.contains_key(&job.id);
+        if !group.jobs.iter().any(is_known) {
             return (!group.jobs.is_empty()).then_some(lookup);
         }
-        let was_called = |job: &Job| lookup.leased.contains(&job.id);
-        let has_called_job = group.jobs.iter().any(was_called);
-        if has_called_job && group.jobs.len() > 1 {
-            plan.separate(std::mem::take(&mut group.jobs), was_called);
+        if group.jobs.len() > 1 {
+            plan.separate(std::mem::take(&mut group.jobs), is_known);
             return None;
         }
-        if has_called_job || group.jobs.iter().any(|job| self.is_suspect(job)) {
-            let is_claimed = self.is_claimed(&group.jobs).await;
-            if is_claimed != Some(false) {
-                let delay = if has_called_job { MAX_RECHECK } else { MIN_RECHECK };
-                let verdict = || is_claimed.map_or(Verdict::Stopped, |_| Verdict::InFlight(delay));
-                self.settle_each(std::mem::take(&mut group.jobs), verdict).await;
-                return None;
-            }
-        }
-        if has_called_job && let Err(verdict) = self.take_lease(leasing, &group.jobs[0]).await {
-            self.settle_without_lease(group.jobs.pop()?, verdict).await;
+        let job = group.jobs.pop()?;
+        let taken = match lookup.records.get(&job.id) {
+            Some(record) => Err(unless_reused(&job, Some(record), Verdict::Busy)),
+            None if has_lease => Ok(()),
+            None => self.lease_repeated_call(leasing, &job).await,
+        };
+        if let Err(verdict) = taken {
+            self.settle_without_lease(job, verdict).await;
             return None;
         }
+        group.jobs.push(job);
         Some(lookup)
     }
 
-    /// Whether an earlier call has claimed one of the jobs since their lookup, perhaps in a transaction that is still open. The lane's
-    /// own claim is rolled back at once, because a callee would wait for it. Returns `None` on shutdown.
-    async fn is_claimed(&mut self, jobs: &[Job]) -> Option<bool> {
-        let is_final =
-            |error: &StoreError| is_caused_by::<ClaimHeld>(error) || is_caused_by::<PartlyApplied>(error);
-        let ids = sorted_ids(jobs);
-        let found = self.connection.call_unless(is_final, &ids, |session, consumer, ids| {
-            Box::pin(async move {
-                let claimed = claim(session, consumer, ids).await?;
-                session.rollback().await.map(|()| claimed.contains(&false))
-            })
-        });
-        Some(found.await?.unwrap_or_else(|error| is_caused_by::<ClaimHeld>(&error)))
-    }
-
-    /// Settles jobs whose records were found before their call.
-    pub(super) async fn settle_recorded(&mut self, jobs: Vec<Job>) {
-        let Some(lookup) = self.verify(&jobs).await else {
-            return self.settle_each(jobs, || Verdict::Stopped).await;
-        };
+    /// Removes and acknowledges the jobs whose own records exist before their call. Returns the latest lookup, or `None` on shutdown.
+    async fn acknowledge_recorded(
+        &mut self,
+        jobs: &mut Vec<Job>,
+        lookup: Arc<Lookup>,
+    ) -> Option<Arc<Lookup>> {
+        if !jobs.iter().any(|job| lookup.records.contains_key(&job.id)) {
+            return Some(lookup);
+        }
+        let lookup = self.verify(jobs).await?;
+        let has_own_record =
+            |job: &mut Job| lookup.records.get(&job.id).is_some_and(|record| job.has_type_of(record));
         let decide = |job: Job| {
-            // It had failed, so the record is that of a commit after its call had ended.
-            let is_late_commit =
-                lookup.leased.contains(&job.id) && stored_rows(&job.deliveries).next().is_some();
-            let verdict = if is_late_commit { Verdict::Applied } else { Verdict::Duplicate };
-            let verdict = unless_reused(&job, lookup.records.get(&job.id), verdict);
+            let verdict = verdict_before_call(&job, &lookup);
             (job, verdict)
         };
-        self.settle_in_order(jobs.into_iter().map(decide).collect()).await;
+        let decided = jobs.extract_if(.., has_own_record).map(decide).collect();
+        self.settle_jobs(decided).await;
+        Some(lookup)
     }
 
     async fn call_and_verify(
@@ -327,23 +312,21 @@ impl Lane {
         }
     }
 
-    /// Gives each job a verdict that may block its key.
+    /// Gives each job a verdict that may block its key. A job that is behind a blocked one returns to the scheduler instead.
     pub(super) async fn settle_each(&mut self, jobs: Vec<Job>, mut verdict: impl FnMut() -> Verdict) {
-        self.settle_in_order(jobs.into_iter().map(|job| (job, verdict())).collect()).await;
-    }
-
-    /// A job that is behind a blocked one of its key returns to the scheduler instead, unless it can be acknowledged.
-    async fn settle_in_order(&mut self, mut decided: Vec<(Job, Verdict)>) {
-        let is_done =
-            |(_, verdict): &mut (Job, Verdict)| matches!(verdict, Verdict::Applied | Verdict::Duplicate);
-        let done = decided.extract_if(.., is_done).collect();
-        self.settle_jobs(done).await;
-        for (job, verdict) in decided {
+        for job in jobs {
             if let Some(job) = self.unblocked(vec![job]).pop() {
-                self.settle_jobs(vec![(job, verdict)]).await;
+                self.settle_jobs(vec![(job, verdict())]).await;
             }
         }
     }
+}
+
+/// The verdict of a job whose record exists before its call.
+pub(super) fn verdict_before_call(job: &Job, lookup: &Lookup) -> Verdict {
+    // If it has failed, the record is that of a commit after its call had ended.
+    let is_late_commit = lookup.leases.contains_key(&job.id) && stored_rows(&job.deliveries).next().is_some();
+    if is_late_commit { Verdict::Applied } else { Verdict::Duplicate }
 }
 
 fn throttled_like(failed: &Failed) -> Failed {

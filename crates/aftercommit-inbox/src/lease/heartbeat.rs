@@ -159,7 +159,7 @@ mod tests {
         let idempotency_key = key.id.clone();
         let grant = Grant {
             key: Arc::new(key),
-            attempt: Attempt { number: 1, may_have_run: false, is_last: false },
+            attempt: Attempt { number: 1, is_last: false },
             idempotency_key,
             duration: LEASE,
             requested_at: Instant::now(),

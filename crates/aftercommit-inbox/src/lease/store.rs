@@ -1,6 +1,6 @@
 //! The database interface of lease mode.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use aftercommit_core::driver::facts::process_name;
@@ -160,10 +160,19 @@ pub struct LookupRequest<'a> {
 pub struct Lookup {
     /// The inbox records of the messages that have one.
     pub records: HashMap<MessageId, InboxRecord>,
-    /// The messages that have a lease, even an ended one.
-    pub leased: HashSet<MessageId>,
+    /// The leases of the messages that have one.
+    pub leases: HashMap<MessageId, LeaseState>,
     /// A text that changes when the database restarts or fails over.
     pub server_run: String,
+}
+
+/// What a [`Lookup`] knows of a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseState {
+    /// It is held, or the wait after its call is not over.
+    Live,
+    /// It has expired or was released.
+    Ended,
 }
 
 /// The argument of [`LeaseStore::record_call`].

@@ -7,7 +7,9 @@ use std::time::Duration;
 use aftercommit_conformance::driver::store::StoreSandbox as _;
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::InboxStore;
-use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, LookupRequest, NotHeld, PastCall, UNVERIFIED};
+use aftercommit_inbox::driver::lease::{
+    Acquisition, LeaseKey, LeaseState, LookupRequest, NotHeld, PastCall, UNVERIFIED,
+};
 use aftercommit_inbox::driver::{LeaseStore, Session};
 use futures_util::future::join_all;
 
@@ -49,8 +51,9 @@ async fn lookup_finds_records_and_leases_and_does_not_wait_for_a_claim<S: Store>
     let [done, live, new, claimed] = ["done '$1 {leases}", "live", "new", "claimed"].map(key);
     let consumer = &done.consumer;
     let mut session = db.store.open().await.unwrap();
-    db.acquire(&live).await;
     db.acquire(&done).await;
+    db.pass(HOUR).await;
+    db.acquire(&live).await;
     session.begin_and_claim(consumer, &[&done.id]).await.unwrap();
     session.prove_and_commit(consumer, &[&done.id]).await.unwrap();
     let ids = vec![&done.id, &live.id, &new.id, &claimed.id];
@@ -61,12 +64,18 @@ async fn lookup_finds_records_and_leases_and_does_not_wait_for_a_claim<S: Store>
     let before = db.store.look_up(&mut session, &read).await.unwrap();
     other.rollback().await.unwrap();
     assert_eq!(Vec::from_iter(before.records.keys()), [&done.id]);
-    assert_eq!(before.leased, [done.id.clone(), live.id.clone()].into());
+    assert_eq!(
+        before.leases,
+        [(done.id.clone(), LeaseState::Ended), (live.id.clone(), LeaseState::Live)].into()
+    );
 
     let durable = LookupRequest { is_durable: true, leases: vec![&done, &live], ..read.clone() };
     assert_eq!(db.store.look_up(&mut session, &durable).await.unwrap().records, before.records);
     let after = db.store.look_up(&mut other, &read).await.unwrap();
-    assert_eq!((after.leased, after.server_run), ([live.id.clone()].into(), before.server_run));
+    assert_eq!(
+        (after.leases, after.server_run),
+        ([(live.id.clone(), LeaseState::Live)].into(), before.server_run)
+    );
 }
 
 async fn record_call<S: Store>(db: &Database<S>, keys: &[&LeaseKey], unverified_token: Option<String>) {

@@ -11,6 +11,7 @@ use aftercommit_conformance::driver::bare;
 use aftercommit_core::{Broker, Failure, FailureClass, Message, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::dead_letters::{Query, State, StoredFailures};
 use aftercommit_inbox::driver::lease::NoResponse;
+use aftercommit_inbox::driver::store::InboxRecord;
 use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
 use aftercommit_inbox::lease::{CalleeId, Throttled};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Lease, LeaseHandler, Outcome, Running};
@@ -126,6 +127,17 @@ impl Application {
         assert!(!session.begin_and_claim(&consumer, &ids).await.unwrap().contains(&false));
         sleep(work).await;
         session.prove_and_commit(&consumer, &ids).await.unwrap();
+    }
+
+    async fn commit_as(&self, id: &str, event_type: &str) {
+        let consumer = subscription().consumer;
+        let id = MessageId::new(id).unwrap();
+        let mut session = self.store.open().await.unwrap();
+        session
+            .begin_and_claim_records(&consumer, &[InboxRecord::new(id.clone(), Some(event_type))])
+            .await
+            .unwrap();
+        session.prove_and_commit(&consumer, &[&id]).await.unwrap();
     }
 
     async fn undo_commit(&self, id: &str) {
@@ -263,12 +275,7 @@ async fn id_that_another_type_claims_during_the_call_is_a_dead_letter(
     publish_messages(&*broker, vec![Message::new("").with_id("a").with_type("cancelled")]).await;
     let application = Application::new(database);
     let finds_other_claim = async |application: Application, id: String| {
-        let consumer = subscription().consumer;
-        let id = MessageId::new(id).unwrap();
-        let record = aftercommit_inbox::driver::store::InboxRecord::new(id.clone(), Some("placed"));
-        let mut session = application.store.open().await.unwrap();
-        session.begin_and_claim_records(&consumer, &[record]).await.unwrap();
-        session.prove_and_commit(&consumer, &[&id]).await.unwrap();
+        application.commit_as(&id, "placed").await;
         Ok(())
     };
     let _running = start(application.consumer(database.connect(4), finds_other_claim), &broker).await;

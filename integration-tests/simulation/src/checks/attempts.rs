@@ -9,7 +9,7 @@ use aftercommit_memory::driver::QueueKind;
 use super::quiet::was_quiet;
 use super::view::{Entry, MessageView, View};
 use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, TICK, Violation};
-use crate::history::{CallEnd, Event, Kind, Step};
+use crate::history::{Call, CallEnd, Event, Kind, Step};
 use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
 use crate::scenario::traffic::NAMED_DELAY;
@@ -25,6 +25,11 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
     let Kind::Message(number, step) = event.kind else { return Ok(()) };
     let message = &view.messages[number];
     match step {
+        Step::AttemptSpent(_) | Step::DeadLetterReported(..)
+            if has_failed_beside_a_commit(view, event, message) =>
+        {
+            Ok(())
+        }
         Step::AttemptSpent(count) => {
             Rule::Attempts
                 .require(has_cause(view, message, event.instance), "it spent an attempt without failing")?;
@@ -47,6 +52,17 @@ pub(super) fn finish(view: &View<'_>) -> impl Iterator<Item = Violation> {
         .enumerate()
         .filter(|(_, message)| unreported(message) > 0 && has_exact_counts(view, message));
     unreported.map(|(number, _)| Rule::DeadLetters.violated("on_dead_letter did not run").involving(number))
+}
+
+/// Whether a call without a lease has failed while a concurrent one committed. That looks like a record without its work, and is a
+/// dead letter.
+fn has_failed_beside_a_commit(view: &View<'_>, event: &Event, message: &MessageView) -> bool {
+    let is_verified = event.instance.is_some_and(|it| view.instances[it].settings.is_verified());
+    let has_call_without_lease =
+        message.steps.has(|step| matches!(step, Step::Called(Call { may_have_run: None, .. })));
+    let has_later_failure =
+        message.steps.after(|step| step == Step::Applied).iter().any(|it| it.step.is_failure());
+    is_verified && has_call_without_lease && message.is_applied && has_later_failure
 }
 
 /// The delay that follows an attempt, if one does.

@@ -27,6 +27,8 @@ pub(super) struct Progress {
     waited: BTreeMap<usize, Duration>,
     /// Whether an instance worked since the last tick.
     has_worked: bool,
+    /// Until when a lane of a verified consumer may wait for a late commit.
+    awaits_commit_until: Duration,
 }
 
 impl Progress {
@@ -44,6 +46,9 @@ impl Progress {
                         | Step::RowRemoved
                         | Step::WriteFailed
                 );
+                if step == Step::CallEnded(CallEnd::Interrupted) && instance.settings.is_verified() {
+                    self.awaits_commit_until = view.now + LEASE;
+                }
                 if let Some(delay) = delay_from(view, number, step) {
                     self.delay(view, number, delay);
                 }
@@ -70,8 +75,9 @@ impl Progress {
     }
 
     pub(super) fn tick(&mut self, view: &View<'_>) -> Vec<Violation> {
-        let is_busy =
-            std::mem::take(&mut self.has_worked) || view.running().any(|instance| !instance.calls.is_empty());
+        let is_busy = std::mem::take(&mut self.has_worked)
+            || view.now < self.awaits_commit_until
+            || view.running().any(|instance| !instance.calls.is_empty());
         if view.pending.is_empty() || !can_work(view) {
             self.waited.clear();
             return Vec::new();

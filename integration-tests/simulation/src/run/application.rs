@@ -245,10 +245,8 @@ impl Billing {
         let (number, behaviour) = self.identify(message)?;
         let is_intact = is_copy_of(message, &scenario.traffic.message(number))
             && lease.is_none_or(|lease| self.has_expected_key(lease, number));
-        recorder.step(
-            number,
-            Step::Called(Call { is_intact, may_have_run: lease.map(Lease::may_have_run), continues_batch }),
-        );
+        let may_have_run = lease.filter(|lease| !lease.token().is_empty()).map(Lease::may_have_run);
+        recorder.step(number, Step::Called(Call { is_intact, may_have_run, continues_batch }));
         let guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
         // The dependency decides when the request arrives, so a slow call can succeed during an outage.
         let end = match behaviour {

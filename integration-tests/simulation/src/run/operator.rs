@@ -33,7 +33,7 @@ pub(super) async fn drain(world: &World) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Where an inbox record may have been pruned, the operator looks for the message's effect, and discards or forces accordingly.
+/// Where an inbox record may have been pruned or may lack its work, the operator looks for the message's effect, and discards or forces accordingly.
 pub(super) async fn replay(world: &World) -> Result<(), BoxError> {
     let is_forced = may_be_overtaken(&world.scenario);
     let replay = |if_handled| Bulk::replay().force_overtaken(is_forced).if_handled(if_handled);
@@ -56,7 +56,7 @@ fn may_be_overtaken(scenario: &Scenario) -> bool {
     matches!(scenario.settings.order, Order::None | Order::KeysAndKeylessRetries) || changes_key
 }
 
-/// Returns the messages that were kept because of a pruned record.
+/// Returns the messages that were kept because of such a record.
 async fn run(
     world: &World,
     storage: Storage,
@@ -65,8 +65,10 @@ async fn run(
 ) -> Result<Vec<usize>, BoxError> {
     let (store, mut kept) = (world.servers.connect_database(None), Vec::new());
     let progress = |letter: &DeadLetter, outcome: Outcome, _: &Summary| {
-        if let (Outcome::Kept(Objection::Forgotten | Objection::Blocked), Some(id)) =
-            (outcome, &letter.message_id)
+        if let (
+            Outcome::Kept(Objection::Forgotten | Objection::PartlyApplied | Objection::Blocked),
+            Some(id),
+        ) = (outcome, &letter.message_id)
         {
             kept.extend(id.as_str().parse::<usize>());
         }

@@ -7,6 +7,7 @@ trials!(
     failed_batch_is_split_and_its_key_waits_for_the_bad_message,
     batch_without_records_is_dead_lettered_whole_and_pauses_nothing,
     batch_whose_claim_commits_alone_is_dead_lettered_whole,
+    reused_id_in_a_batch_blocks_only_later_messages,
     throttled_batch_is_not_split,
     timed_out_batch_waits_for_its_late_commit,
     external_calls_are_not_batched,
@@ -69,6 +70,21 @@ async fn batch_whose_claim_commits_alone_is_dead_lettered_whole(database: &Datab
     sleep(SECOND * 600).await;
     assert_eq!(dead_letter_ids(store, FailureClass::Transient).await, ids);
     assert_eq!(application.calls().len(), 1);
+}
+
+async fn reused_id_in_a_batch_blocks_only_later_messages(database: &Database, store: &ModelStore) {
+    let application = Application::new(database);
+    application.commit_as("a2", "other").await;
+    let subscription = subscription().with_retry(RetryPolicy::default().blocking_dead_letters());
+    let broker = broker_with(&subscription, &[]).await;
+    let messages =
+        ["a1", "a2", "a3"].map(|id| Message::new("").with_id(id).with_key("a").with_type("placed"));
+    publish_messages(&*broker, messages.into()).await;
+    let consumer = application.consumer(database.connect(4), correct).lanes(1).max_batch(10);
+    let _running = consumer.start(broker, subscription).await.unwrap();
+    sleep(SECOND * 10).await;
+    assert_eq!(application.calls(), ["a1"]);
+    assert_eq!(dead_letter_ids(store, FailureClass::Invariant).await, ["a2"]);
 }
 
 async fn throttled_batch_is_not_split(database: &Database, _: &ModelStore) {
