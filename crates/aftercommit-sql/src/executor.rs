@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::driver::lease::LookupRequest;
 use async_trait::async_trait;
 use bytes::Bytes;
 use sqlx::query::Query;
@@ -138,6 +139,14 @@ pub(crate) trait Executor: Send {
     /// A [`read`](Self::read) that leaves the session as usable as [`autocommit`](Self::autocommit) does.
     async fn read_and_recover(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         self.autocommit(call, sql, Durability::Full).await
+    }
+
+    /// Runs a whole [lookup](crate::verifying::look_up) that clears no lease, if the session has a faster way than its plain statements.
+    async fn look_up_prepared(
+        &mut self,
+        _request: &LookupRequest<'_>,
+    ) -> Result<Option<Vec<Row>>, StoreError> {
+        Ok(None)
     }
 
     /// Follows a [full](Durability::Full) commit that changed no row, and waits until the inbox records that it read are durable.

@@ -8,10 +8,12 @@ use crate::durability::own_write;
 use crate::executor::{Dialect, Durability, Executor, Row, list, or_null};
 use crate::lease::complete_all;
 
-/// The first column of a lookup's rows.
-const SERVER_RUN: i64 = 0;
-const RECORD: i64 = 1;
-const LEASE: i64 = 2;
+pub(crate) const CALL: &str = "looking up the application's inbox records";
+
+/// The first column of a lookup's rows. The others are the run or a message id, a record's event type, and whether a lease is live.
+pub(crate) const SERVER_RUN: i64 = 0;
+pub(crate) const RECORD: i64 = 1;
+pub(crate) const LEASE: i64 = 2;
 
 /// A condition on a row of the leases, which is never NULL.
 pub(crate) fn is_unverified() -> String {
@@ -23,7 +25,11 @@ pub(crate) async fn look_up(
     db: &mut dyn Executor,
     request: &LookupRequest<'_>,
 ) -> Result<Lookup, StoreError> {
-    const CALL: &str = "looking up the application's inbox records";
+    if request.leases.is_empty()
+        && let Some(rows) = db.look_up_prepared(request).await?
+    {
+        return Ok(decode(&rows));
+    }
     let dialect = db.dialect();
     let query = lookup_query(dialect, request);
     if !request.is_durable {
@@ -47,7 +53,7 @@ fn lookup_query(dialect: &Dialect, request: &LookupRequest<'_>) -> String {
     let messages = dialect.of_messages(request.consumer, &request.ids);
     format!(
         "{server_run}; SELECT {RECORD}, message_id, event_type FROM {{messages}} WHERE {messages} AND {} IS NOT NULL; \
-         SELECT {LEASE}, message_id, expires_at > {} FROM {{leases}} WHERE {messages}",
+         SELECT {LEASE}, message_id, NULL, expires_at > {} FROM {{leases}} WHERE {messages}",
         dialect.record(),
         dialect.clock.now
     )
@@ -62,7 +68,7 @@ fn decode(rows: &[Row]) -> Lookup {
                 drop(lookup.records.insert(id.clone(), InboxRecord::new(id, row.text(2))))
             }
             (Some(LEASE), Ok(id)) => {
-                lookup.leases.insert(id, if row.is_true(2) { LeaseState::Live } else { LeaseState::Ended });
+                lookup.leases.insert(id, if row.is_true(3) { LeaseState::Live } else { LeaseState::Ended });
             }
             _ => {}
         }

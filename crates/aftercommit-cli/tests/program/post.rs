@@ -257,7 +257,7 @@ fn asynchronous_commit_survives_a_database_crash_after_its_acknowledgement() {
         Node::start(NodeOptions { extra_config: "wal_writer_delay = 10s\nwal_writer_flush_after = 1GB" })
             .unwrap();
     let application = Application::new();
-    let job = job(Some(node.url()), &application, "");
+    let job = job(Some(node.url()), &application, "lanes = 1");
     let url = format!("{}?options=-c%20synchronous_commit%3Doff", node.url());
     let asynchronous = url.clone();
     application.listen(move |id| commit(&asynchronous, id));
@@ -281,6 +281,11 @@ fn asynchronous_commit_survives_a_database_crash_after_its_acknowledgement() {
     publish(&job, "order", &["found"]);
     crash_when_acknowledged();
     assert_eq!(effects(&job), ["found", "posted"], "{}", consumer.log());
+
+    // A backlog's lookups are prepared statements.
+    job.publish((0..60).map(|number| format!(r#"{{"id":"{number}"}}"#)), &["--type", "order"]);
+    crash_when_acknowledged();
+    assert_eq!(effects(&job).len(), 62, "{}", consumer.log());
 }
 
 /// The crash of one server process ends the others too, but not the postmaster.

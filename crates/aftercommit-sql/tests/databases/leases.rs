@@ -69,6 +69,16 @@ async fn lookup_finds_records_and_leases_and_does_not_wait_for_a_claim<S: Store>
         [(done.id.clone(), LeaseState::Ended), (live.id.clone(), LeaseState::Live)].into()
     );
 
+    // A busy session may prepare its statements.
+    for is_durable in [false, true].repeat(10) {
+        let again =
+            db.store.look_up(&mut session, &LookupRequest { is_durable, ..read.clone() }).await.unwrap();
+        assert_eq!(
+            (&again.records, &again.leases, &again.server_run),
+            (&before.records, &before.leases, &before.server_run)
+        );
+    }
+
     let durable = LookupRequest { is_durable: true, leases: vec![&done, &live], ..read.clone() };
     assert_eq!(db.store.look_up(&mut session, &durable).await.unwrap().records, before.records);
     let after = db.store.look_up(&mut other, &read).await.unwrap();

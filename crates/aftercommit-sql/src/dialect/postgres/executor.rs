@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::driver::admin::Role;
+use aftercommit_inbox::driver::lease::LookupRequest;
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
@@ -103,6 +104,13 @@ impl Executor for PgSession {
             sql += "; SET LOCAL synchronous_commit = off";
         }
         standalone::decode_rows(call, standalone::script(self, call, &sql).await?)
+    }
+
+    async fn look_up_prepared(
+        &mut self,
+        request: &LookupRequest<'_>,
+    ) -> Result<Option<Vec<Row>>, StoreError> {
+        self.run_prepared_lookup(request).await
     }
 
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {

@@ -155,7 +155,7 @@ async fn accepts(conn: &mut PgConnection, setting: Setting) -> Result<bool, sqlx
 }
 
 /// SET LOCAL as expressions. In a prepared statement they cost a fraction of separate statements.
-fn set_config(settings: &[Setting]) -> String {
+pub(super) fn set_config(settings: &[Setting]) -> String {
     let calls = settings.iter().map(|(name, value)| format!("set_config('{name}', '{value}', true)"));
     calls.collect::<Vec<_>>().join(", ")
 }

@@ -1,5 +1,6 @@
 mod commit;
 mod failures;
+mod lookup;
 pub(super) mod replication;
 mod role;
 
@@ -57,6 +58,8 @@ pub struct PgSession {
     /// Whether the protocol's setup has run on this connection.
     is_prepared: bool,
     removal: Preparation,
+    /// How many [lookups](lookup) it has been asked for.
+    lookups: u32,
     /// The id that the last COMMIT's query has claimed, and whether it was new.
     claimed_ahead: Option<(MessageId, bool)>,
     expires_at: Option<Instant>,
@@ -87,6 +90,7 @@ impl PgSession {
             may_be_stale: true,
             is_prepared: false,
             removal: Preparation::Unused,
+            lookups: 0,
             claimed_ahead: None,
             expires_at,
             turn: None,

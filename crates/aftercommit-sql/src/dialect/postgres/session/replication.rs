@@ -24,7 +24,7 @@ pub(in crate::dialect::postgres) struct Barrier<'a> {
     pub(in crate::dialect::postgres) unconfirmed: &'static str,
 }
 
-const INBOX: Barrier<'static> = Barrier {
+pub(super) const INBOX: Barrier<'static> = Barrier {
     key: "{messages_regclass}",
     insert: "INSERT INTO {attempts} (consumer_name, message_id) VALUES ('aftercommit', gen_random_uuid()::text)",
     unconfirmed: "the synchronous standby has not confirmed the inbox record, so the message stays unacknowledged; \
