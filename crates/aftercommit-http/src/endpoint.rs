@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use url::Url;
 
 use crate::client::{Client, SendError};
-use crate::event::{Event, is_declared_opaque};
+use crate::event::Event;
 use crate::redact::Secrets;
 use crate::response::Target;
 use crate::signature::{Key, SECRET_PREFIX};
@@ -31,7 +31,7 @@ const MAX_TIMEOUT: Duration = Duration::from_mins(10);
 const RESERVED: [&str; 4] = ["idempotency-key", "content-length", "transfer-encoding", "connection"];
 const RESERVED_PREFIXES: [&str; 3] = ["ce-", "webhook-", "aftercommit-"];
 
-/// Takes a body, and whether its message declares it as compressed or as something else than JSON.
+/// See [`Endpoint::decode_with`].
 type Decoder = dyn Fn(&[u8], bool) -> Option<Vec<u8>> + Send + Sync;
 
 /// A URL that messages are posted to. It is a [`LeaseHandler`] for any store; the [crate's documentation](crate) has an example.
@@ -145,8 +145,8 @@ impl Endpoint {
         Self { callee: None, ..self }
     }
 
-    /// Posts the JSON that `decode` returns in place of a body. Its second argument is whether the message declares the body as
-    /// compressed, or as something else than JSON.
+    /// Posts the JSON that `decode` returns in place of a body. Its second argument is whether the request can declare the body
+    /// as what it is: something else than JSON, or outside a batch, compressed.
     #[doc(hidden)]
     #[must_use]
     pub fn decode_with(
@@ -230,7 +230,8 @@ impl Endpoint {
     }
 
     fn single_request(&self, event: Event<'_>) -> Request<Bytes> {
-        let event = self.decoded(event);
+        let is_opaque = event.encoding.is_some() || event.is_declared_other_than_json();
+        let event = self.decoded(event, is_opaque);
         self.signed(request::describe(&event), &event.key(), event.body.unwrap_or_default())
     }
 
@@ -238,7 +239,12 @@ impl Endpoint {
         &self,
         events: impl IntoIterator<Item = Event<'a>>,
     ) -> Result<Request<Bytes>, Failure> {
-        let events = Vec::from_iter(events.into_iter().map(|event| self.decoded(event)));
+        // A server can decompress a request, but not one member of a batch.
+        let decoded = |event: Event<'a>| {
+            let is_opaque = event.is_declared_other_than_json();
+            self.decoded(event, is_opaque)
+        };
+        let events = Vec::from_iter(events.into_iter().map(decoded));
         let body = batch::body(&events)
             .map_err(|error| Failure::poison("failed to write the batch").with_source(error))?;
         let mut headers = request::trace_context();
@@ -246,9 +252,9 @@ impl Endpoint {
         Ok(self.signed(headers, &batch::key(&events), body.into()))
     }
 
-    fn decoded<'a>(&self, event: Event<'a>) -> Event<'a> {
+    fn decoded<'a>(&self, event: Event<'a>, is_opaque: bool) -> Event<'a> {
         let Some((decode, body)) = self.decoder.as_ref().zip(event.body.as_ref()) else { return event };
-        match decode(body, is_declared_opaque(event.message)) {
+        match decode(body, is_opaque) {
             Some(json) => event.decoded(json.into()),
             None => event,
         }

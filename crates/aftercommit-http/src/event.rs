@@ -90,6 +90,10 @@ impl<'a> Event<'a> {
         self.declared_type.unwrap_or_else(|| if is_json() { JSON } else { "application/octet-stream" })
     }
 
+    pub(crate) fn is_declared_other_than_json(&self) -> bool {
+        self.declared_type.is_some_and(|it| !is_json_type(it))
+    }
+
     pub(crate) fn is_declared_structured(&self) -> bool {
         self.declared_type.is_some_and(|it| essence(it).eq_ignore_ascii_case(STRUCTURED))
     }
@@ -161,11 +165,6 @@ impl<'a> Event<'a> {
             }
         })
     }
-}
-
-/// Whether a message states that its body is compressed, or is not JSON.
-pub(crate) fn is_declared_opaque(message: &Message) -> bool {
-    declared_encoding(message).is_some() || declared_type(message).is_some_and(|it| !is_json_type(it))
 }
 
 /// Reads a broker's property, or else the header that an outbox row has in its place.

@@ -184,6 +184,20 @@ async fn body_that_is_not_json_cannot_break_its_batch() {
 }
 
 #[tokio::test]
+async fn declared_compression_is_left_to_the_server_only_outside_a_batch() {
+    let server = Server::start(|_| status(204, "", "")).await;
+    let decode = |_: &[u8], is_opaque: bool| (!is_opaque).then(|| b"[1]".to_vec());
+    let endpoint = Endpoint::new(&server.url()).unwrap().decode_with(decode);
+    let mut message = Message::new("compressed");
+    message.native.append("content_encoding", "gzip");
+    post(&endpoint, &message, "1").await.unwrap();
+    assert_eq!(&server.requests().pop().unwrap().body[..], b"compressed");
+    post(&endpoint.batch_samples(true), &message, "1").await.unwrap();
+    let [event]: [Value; 1] = serde_json::from_slice(&server.requests().pop().unwrap().body).unwrap();
+    assert_eq!((&event["data"], event.get("contentencoding")), (&json!([1]), None));
+}
+
+#[tokio::test]
 async fn tombstone_and_binary_bodies_are_sent() {
     assert_eq!(sent(&Message::default(), "1").await.header("content-length"), Some("0"));
     for (encoding, expected) in [("gzip", Some("gzip")), ("UTF-8", None)] {
