@@ -18,7 +18,7 @@ mod delivery_limit;
 pub(crate) mod other_routes;
 mod poller;
 pub(crate) mod record;
-pub(crate) mod refusals;
+mod refusals;
 mod review;
 mod schedule;
 mod storage;

@@ -8,7 +8,6 @@ use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, M
 use bytes::Bytes;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::early::event::Early;
@@ -48,6 +47,8 @@ pub(crate) struct Admission {
     pub(crate) at: Instant,
     /// Whether another message had succeeded since this one failed.
     pub(crate) follows_success: bool,
+    /// Whether the breaker was open.
+    pub(crate) is_during_outage: bool,
 }
 
 /// The result of a job's transaction.
@@ -164,8 +165,8 @@ pub(crate) struct Failed {
     pub(crate) recorded: Option<Box<Failures>>,
     /// It spends an attempt only because the source is quiet.
     pub(crate) is_provisional: bool,
-    /// Set for a [refusal](crate::failures::refusals) that no success has confirmed.
-    pub(crate) breaker_opened: Option<oneshot::Receiver<()>>,
+    /// It is a [refusal](crate::lease::Refused) that no success has confirmed.
+    pub(crate) is_unconfirmed_refusal: bool,
 }
 
 impl Failed {
@@ -179,7 +180,7 @@ impl Failed {
             returned: None,
             recorded: None,
             is_provisional: false,
-            breaker_opened: None,
+            is_unconfirmed_refusal: false,
         }
     }
 

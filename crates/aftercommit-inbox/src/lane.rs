@@ -22,6 +22,7 @@ mod plan;
 mod prepare;
 mod quiet;
 mod rebuilt;
+mod refusal;
 mod repeats;
 mod reused_id;
 pub(crate) mod rows;

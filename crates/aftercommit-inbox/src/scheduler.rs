@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use aftercommit_core::driver::DeliveryId;
 use aftercommit_core::{Capabilities, Delivery, Message, MessageId, RetryPolicy};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::breaker::Breaker;
@@ -220,6 +219,11 @@ impl Scheduler {
 
     /// Holds deliveries, and behind them all later ones of `key`.
     pub(crate) fn hold(&mut self, lane: usize, key: Option<&[u8]>, until: Until, deliveries: Vec<Delivery>) {
+        // Several messages of one key fail together if they were in one call.
+        let earlier = self.batches[lane].holds.iter_mut().find(|hold| key.is_some() && hold.key() == key);
+        if let Some(earlier) = earlier {
+            return earlier.deliveries.extend(deliveries);
+        }
         let key = key.map(|key| (key.into(), self.metrics.key_blocked()));
         self.batches[lane].holds.push(Hold { key, until, deliveries: deliveries.into() });
     }
@@ -322,11 +326,6 @@ impl Scheduler {
     /// Records a failure that may be an outage, and returns whether it spends an attempt.
     pub(crate) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
         self.breaker.record_failure(job, error, now)
-    }
-
-    /// See [`Breaker::await_opening`].
-    pub(crate) fn await_open_breaker(&mut self) -> Option<oneshot::Receiver<()>> {
-        self.breaker.await_opening()
     }
 
     /// Records a failure that spends an attempt because the source is quiet.

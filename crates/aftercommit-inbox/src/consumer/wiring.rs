@@ -20,7 +20,6 @@ use crate::decide::Policy;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::failures::Poller;
-use crate::failures::refusals::refusals;
 use crate::handler::sequence::{CurrentSource, SOURCE};
 use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
@@ -102,7 +101,6 @@ impl Worker {
         signals.extend([&database_gate, &handler_gate, &converter_gate].map(Gate::signal));
         signals.push(completions.signal.clone());
         signals.extend(settler.signals());
-        let (refusals, replayer) = refusals();
         let context = Arc::new(Context {
             consumer: name.clone(),
             settings: settings.clone(),
@@ -123,7 +121,6 @@ impl Worker {
             shared_completions: Default::default(),
             lookups: Default::default(),
             unverified_calls: Default::default(),
-            refusals,
             departure: Default::default(),
             record_warning: std::sync::Once::new(),
             calls: Default::default(),
@@ -162,7 +159,6 @@ impl Worker {
             environment::spawn_tracked(&lanes, lane_failure.watch(task));
         }
         lanes.close();
-        environment::spawn(lane_failure.watch(replayer.run(Arc::clone(&context))));
         let background =
             maintenance::spawn_for_run(&context, poller, store.consumer_control(), &lanes, &lane_failure);
         tracing::info!(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::driver::inert;
-use aftercommit_core::{FailureClass, MessageId, StoreError, Subscription};
+use aftercommit_core::{StoreError, Subscription};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -22,11 +22,9 @@ use super::{
 use crate::consumer::AnyConsumer;
 use crate::control::ConsumerControl;
 use crate::dead_letters::objection::Objection;
-use crate::dead_letters::{
-    Bulk, DEFAULT_RETENTION, DeadLetterError, DeadLetterFilter, Query, StoredFailures,
-};
+use crate::dead_letters::{DEFAULT_RETENTION, StoredFailures};
 
-/// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
+/// Bounds a query. Fewer rows than the circuit breaker's threshold wait for traffic, and the next review reads further refused ones.
 const MAX_PROVISIONAL: usize = 1000;
 
 /// How many rows one transaction sets aside or restores.
@@ -42,11 +40,11 @@ pub(crate) struct AutoReplays {
     other_routes: Arc<OtherRoutes>,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
-    /// Notified when a lane has stored one.
-    pub(super) stored: Notify,
+    /// Notified when a lane has stored one, or a refused message while the circuit breaker is open.
+    pub(crate) stored: Notify,
 }
 
-/// A row that waits for traffic.
+/// A row whose failure no success has confirmed.
 pub(super) struct Provisional {
     pub(super) row: PendingReplay,
     /// `None` if it failed before this machine's clock began, and so before any success that the instance knows of.
@@ -57,6 +55,7 @@ pub(super) struct Provisional {
 #[derive(Default)]
 pub(super) struct Triggered {
     pub(super) provisional: Vec<Provisional>,
+    pub(super) refused: Vec<Provisional>,
     /// The missing routes that this instance has.
     pub(super) routes: Vec<Trigger>,
     /// Those that it lacks too.
@@ -153,7 +152,13 @@ impl AutoReplays {
         let mut triggered = Triggered::default();
         for trigger in self.store.triggers(&self.scope).await? {
             match &trigger {
-                Trigger::Traffic => triggered.provisional = self.read_provisional().await?,
+                Trigger::Traffic => {
+                    triggered.provisional = self.read_unconfirmed(trigger, MAX_PROVISIONAL).await?
+                }
+                Trigger::Refusals => {
+                    triggered.refused = self.read_unconfirmed(trigger, MAX_PROVISIONAL).await?
+                }
+                Trigger::Repair => {}
                 Trigger::Route(route) if self.other_routes.has(route) => {
                     let restored = self.restore(route).await?;
                     if !triggered.routes.contains(&restored) {
@@ -208,8 +213,12 @@ impl AutoReplays {
         self.read().await.map(drop)
     }
 
-    async fn read_provisional(&self) -> Result<Vec<Provisional>, StoreError> {
-        let rows = self.store.pending_replays(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
+    pub(super) async fn read_unconfirmed(
+        &self,
+        trigger: Trigger,
+        limit: usize,
+    ) -> Result<Vec<Provisional>, StoreError> {
+        let rows = self.store.pending_replays(&self.scope, &[trigger], 0, limit).await?;
         let read_at = Instant::now();
         let with_time = |mut row: PendingReplay| {
             // Otherwise traffic would shorten the retry policy. After its total time, messages of the key that never succeed must not
@@ -222,7 +231,8 @@ impl AutoReplays {
 
     /// Makes the rows of these keys that wait for traffic due, so that the keys' new messages can be stored behind them.
     pub(crate) async fn run_first(&self, keys: &BTreeSet<KeyId>) -> Result<(), StoreError> {
-        let rows = self.read_provisional().await?.into_iter().map(|it| it.row);
+        let rows =
+            self.read_unconfirmed(Trigger::Traffic, MAX_PROVISIONAL).await?.into_iter().map(|it| it.row);
         let rows = rows.filter(|row| keys.contains(&row.key_id)).collect();
         let rows = self.remove_kept(rows, &mut BTreeSet::new()).await?;
         if rows.is_empty() {
@@ -231,12 +241,10 @@ impl AutoReplays {
         self.store.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
     }
 
-    /// Replays a [refused](super::refusals) message, unless `dlq replay` would keep it.
-    pub(super) async fn replay_refused(&self, id: &MessageId) -> Result<(), DeadLetterError> {
-        let filter = DeadLetterFilter::new().class(FailureClass::Poison).message_id(id.as_str());
-        let query = Query::new(filter).consumer(self.scope.consumer.as_str()).source(&self.scope.source);
-        let replayed = self.admin.run(&query, &Bulk::replay(), |_, _, _| {}).await;
-        replayed.map(drop).map_err(|incomplete| incomplete.error)
+    /// Whether this many stored messages are refused, and not yet confirmed as dead letters.
+    pub(crate) async fn has_series(&self, threshold: usize) -> Result<bool, StoreError> {
+        let triggers = [Trigger::Refusals, Trigger::Repair];
+        Ok(self.store.pending_replays(&self.scope, &triggers, 0, threshold).await?.len() >= threshold)
     }
 
     /// Leaves the dead letters that `dlq replay` would keep to the operator, and returns the other rows. `blocked`

@@ -57,7 +57,15 @@ impl KeyLease {
 
     pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
         let DueRow {
-            id, message, ordering_key, message_id, is_corrupt, expired_gap, follows_success, ..
+            id,
+            message,
+            ordering_key,
+            message_id,
+            is_corrupt,
+            expired_gap,
+            awaits_repair,
+            follows_success,
+            ..
         } = row;
         if let Some(counter_key) = message_id {
             message.stand_in_id(|| counter_key);
@@ -74,6 +82,7 @@ impl KeyLease {
                     id,
                     is_corrupt,
                     expired_gap,
+                    awaits_repair,
                     follows_success,
                     taken_over_at: self.key.is_takeover.then(Instant::now),
                     bytes,
@@ -98,6 +107,7 @@ pub(crate) struct StoredRow {
     pub(crate) id: i64,
     pub(crate) is_corrupt: bool,
     pub(crate) expired_gap: Option<i64>,
+    pub(crate) awaits_repair: bool,
     pub(crate) follows_success: bool,
     /// When it was loaded, if its key's previous lease had expired.
     pub(crate) taken_over_at: Option<Instant>,

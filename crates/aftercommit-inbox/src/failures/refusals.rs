@@ -1,61 +1,34 @@
-//! Replays the dead letters that turn out to have been the start of an outage.
+//! Decides which [refused](crate::lease::Refused) messages turn out to have met an outage.
 //!
-//! A [refused](crate::lease::Refused) message is dead-lettered at once. If the circuit breaker then opens before any message succeeds,
-//! the callee refuses everything, and the message waits for the repair like the later ones.
+//! Such a message is dead-lettered at once, with [`Trigger::Refusals`](super::Trigger::Refusals). If another message succeeds next, the
+//! fault was its own. If enough others are refused instead, they are a series: it runs again, and waits for the repair with them.
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use aftercommit_core::MessageId;
-use aftercommit_core::driver::{chain, inert};
-use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
-use crate::lane::context::Context;
+use super::auto_replays::Provisional;
+use super::{PendingReplay, State};
 
-struct Refusal {
-    id: MessageId,
-    breaker_opened: oneshot::Receiver<()>,
+/// Only the start of a successful call is recorded. A message that is refused within this time may have run beside that call.
+const CONCURRENT: Duration = Duration::from_secs(2);
+
+pub(super) struct Decision {
+    pub(super) replay: Vec<PendingReplay>,
+    /// The ids of the dead letters that a success has confirmed.
+    pub(super) confirm: Vec<i64>,
 }
 
-/// The lanes' end of the queue of such dead letters. It has fewer than the breaker's threshold for each series of failures.
-pub(crate) struct Refusals(mpsc::UnboundedSender<Refusal>);
-
-/// The other end.
-pub(crate) struct Replayer(mpsc::UnboundedReceiver<Refusal>);
-
-pub(crate) fn refusals() -> (Refusals, Replayer) {
-    let (sender, receiver) = mpsc::unbounded_channel();
-    (Refusals(sender), Replayer(receiver))
-}
-
-impl Refusals {
-    /// Follows the commit of the dead letter.
-    pub(crate) fn add(&self, id: MessageId, breaker_opened: oneshot::Receiver<()>) {
-        // If the run has ended, the dead letter is left to the operator.
-        let _ = self.0.send(Refusal { id, breaker_opened });
-    }
-}
-
-impl Replayer {
-    /// Runs until the run stops. It replays one at a time, in the order of their failures and so in that of each key.
-    pub(crate) async fn run(mut self, context: Arc<Context>) {
-        let Some(auto_replays) = context.auto_replays() else { return };
-        while let Some(id) = context.stop.run_until_cancelled(self.next()).await.flatten() {
-            match auto_replays.replay_refused(&id).await {
-                Ok(()) => context.storage.schedule.poll_within(std::time::Duration::ZERO),
-                Err(error) => tracing::warn!(
-                    consumer = %context.consumer, message_id = %inert(&id), error = %inert(chain(&error)),
-                    "failed to replay a dead letter from the start of an outage; replay it with `aftercommit dlq replay`"
-                ),
-            }
-        }
-    }
-
-    async fn next(&mut self) -> Option<MessageId> {
-        loop {
-            let refusal = self.0.recv().await?;
-            if refusal.breaker_opened.await.is_ok() {
-                return Some(refusal.id);
-            }
-        }
+/// `refused` has the rows with either trigger. `success` is when the latest successful call of any instance began.
+pub(super) fn decide(refused: Vec<Provisional>, success: Option<Instant>, threshold: usize) -> Decision {
+    let is_dead = |it: &Provisional| it.row.state == State::Dead;
+    let (confirmed, others): (Vec<_>, Vec<_>) = refused.into_iter().partition(|it| success > it.failed_at);
+    // A retry shows that some circuit breaker has opened, so no success was concurrent.
+    let has_retry = !others.iter().all(is_dead);
+    let concurrent_until = success.filter(|_| !has_retry).map(|began| began + CONCURRENT);
+    let is_series = others.iter().filter(|it| it.failed_at >= concurrent_until).count() >= threshold;
+    Decision {
+        replay: others.into_iter().filter(|it| is_series && is_dead(it)).map(|it| it.row).collect(),
+        confirm: confirmed.into_iter().filter(is_dead).map(|it| it.row.id).collect(),
     }
 }

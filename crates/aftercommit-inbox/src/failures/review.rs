@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::auto_replays::{AutoReplays, Provisional};
-use super::{PendingReplay, Storage, Trigger};
+use super::{PendingReplay, Storage, Trigger, refusals};
 use crate::lane::context::Context;
 use crate::scheduler::breaker::probe_delay;
 
@@ -44,6 +44,7 @@ pub(crate) async fn review(context: Arc<Context>) {
     let Some(auto_replays) = storage.auto_replays.as_deref().filter(|_| storage.expects_rows) else { return };
     let mut review = Review { context: &context, storage, auto_replays, next_key_check: 0 };
     let mut has_warned = false;
+    let mut previous_search_time = Duration::ZERO;
     while !context.stop.is_cancelled() {
         let mut search_time = Duration::ZERO;
         let has_no_rows = context.health.status().has_no_stored_rows && !auto_replays.has_provisional();
@@ -60,7 +61,9 @@ pub(crate) async fn review(context: Arc<Context>) {
                 );
             }
         }
-        context.stop.run_until_cancelled(review.wait(search_time)).await;
+        // One slow search may only have met a busy server, and must not delay the next by a minute.
+        context.stop.run_until_cancelled(review.wait(search_time.min(previous_search_time))).await;
+        previous_search_time = search_time;
     }
 }
 
@@ -78,6 +81,7 @@ impl Review<'_> {
         let began = Instant::now();
         let triggered = self.auto_replays.read().await?;
         *search_time = began.elapsed();
+        self.run_refused(triggered.refused).await?;
         self.run_provisional(triggered.provisional).await?;
         self.run_routed(&triggered.routes).await?;
         self.check_keys(&triggered.other_routes).await
@@ -93,6 +97,27 @@ impl Review<'_> {
             let Some(last) = rows.last() else { break };
             self.auto_replays.keep_changed_keys(&rows).await?;
             self.next_key_check = last.id + 1;
+        }
+        Ok(())
+    }
+
+    async fn run_refused(&self, mut refused: Vec<Provisional>) -> Result<(), StoreError> {
+        if refused.is_empty() {
+            return Ok(());
+        }
+        let own_success = self.context.dispatch.lock().last_success();
+        let success = self.auto_replays.last_success(own_success).await;
+        let threshold = self.context.settings.breaker.threshold as usize;
+        refused.extend(self.auto_replays.read_unconfirmed(Trigger::Repair, threshold).await?);
+        let decision = refusals::decide(refused, success, threshold);
+        if !decision.confirm.is_empty() {
+            self.storage.store.remove_triggers(&decision.confirm).await?;
+        }
+        let rows = self.auto_replays.remove_kept(decision.replay, &mut BTreeSet::new()).await?;
+        let dead_letters = rows.len();
+        if self.run(rows).await > 0 {
+            let consumer = &self.context.consumer;
+            tracing::info!(%consumer, dead_letters, "running dead letters again that began a series of refusals");
         }
         Ok(())
     }

@@ -241,6 +241,8 @@ pub struct DueRow {
     pub is_corrupt: bool,
     /// For an early event whose delay is over: its aggregate's last applied number when the delay began.
     pub expired_gap: Option<i64>,
+    /// Whether it has [`Trigger::Repair`].
+    pub awaits_repair: bool,
     /// Whether it runs again because another message has succeeded.
     pub(crate) follows_success: bool,
 }
@@ -257,6 +259,7 @@ impl DueRow {
             message_id: None,
             is_corrupt: false,
             expired_gap: None,
+            awaits_repair: false,
             follows_success: false,
         }
     }

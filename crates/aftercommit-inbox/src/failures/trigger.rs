@@ -10,6 +10,11 @@ use super::record::{KeyId, State};
 pub enum Trigger {
     /// Another message's success, or a new message of its key. No success has confirmed its last attempt, so an outage may have spent it.
     Traffic,
+    /// Further [refusals](crate::lease::Refused), which would make this dead letter's part of a series. Another message's success removes
+    /// this trigger.
+    Refusals,
+    /// The repair that ends its series of refusals. It is retried meanwhile, and the trigger only marks it as part of that series.
+    Repair,
     /// A deployment with this route.
     Route(MissingRoute),
 }

@@ -20,7 +20,6 @@ use crate::deployment::rebuild::Rebuild;
 use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::early::event::LastApplied;
 use crate::failures::auto_replays::AutoReplays;
-use crate::failures::refusals::Refusals;
 use crate::failures::{Storage, StoredRow, stored_rows};
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
@@ -63,7 +62,6 @@ pub(crate) struct Context {
     pub(crate) shared_completions: SharedCompletions,
     pub(crate) lookups: Lookups,
     pub(crate) unverified_calls: UnverifiedCalls,
-    pub(crate) refusals: Refusals,
     pub(crate) departure: OnceLock<Departure>,
     /// Warns of the first inbox record that a callee wrote late, or although it is not verified.
     pub(crate) record_warning: Once,

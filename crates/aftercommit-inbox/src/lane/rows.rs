@@ -197,8 +197,17 @@ pub(super) fn is_new(delivery: &Delivery) -> bool {
 
 /// What makes a job's row run again by itself.
 fn trigger(storage: &Storage, job: &Job, reason: &Reason, transition: &Transition) -> Option<Trigger> {
-    let Reason::Attempt(failed, _, Recorded::No) = reason else { return None };
     let is_dead = transition.delay.is_none();
+    let failed = match reason {
+        Reason::Attempt(failed, _, Recorded::No) | Reason::Uncounted(failed)
+            if failed.is_unconfirmed_refusal =>
+        {
+            storage.auto_replays.as_ref()?;
+            return Some(if is_dead { Trigger::Refusals } else { Trigger::Repair });
+        }
+        Reason::Attempt(failed, _, Recorded::No) => failed,
+        _ => return None,
+    };
     let route = |wait| {
         let Message { event_type, schema_version, .. } = &*job.message;
         MissingRoute::new(event_type.clone(), schema_version.clone(), wait)

@@ -74,7 +74,7 @@ impl Lane {
     }
 
     /// Moves a job that was not applied into its next state.
-    pub(super) async fn move_on(&mut self, mut job: Job, mut reason: Reason) {
+    pub(super) async fn move_on(&mut self, mut job: Job, reason: Reason) {
         // Early events of one aggregate can run in several lanes, one of which abandons their stored key. Unless the other rows record
         // their attempts, they run again without a delay.
         let has_spent_attempt = matches!(reason, Reason::Attempt(..));
@@ -97,11 +97,8 @@ impl Lane {
                 self.context.enter(self.index, job, &reason, State::Acknowledged);
             }
             Some(()) => {
-                if let (Reason::Attempt(failed, ..), State::DeadLetter { is_stored: true }) =
-                    (&mut reason, state)
-                    && let Some(opened) = failed.breaker_opened.take()
-                {
-                    self.context.refusals.add(job.id.clone(), opened);
+                if reason.failed().is_some_and(|failed| failed.is_unconfirmed_refusal) {
+                    self.announce_refusal();
                 }
                 self.context.enter(self.index, job, &reason, state);
             }
@@ -181,22 +178,18 @@ impl Lane {
 
     /// Reports a failure that may be an outage to the circuit breaker, which decides whether it counts.
     async fn spends_attempt(&mut self, job: &Job, failed: &mut Failed) -> bool {
-        // A refusal is not retried to find out whether other messages succeed, unless the breaker is open.
-        let is_refusal = failed.is_caused_by::<Refused>();
-        let is_retried = !is_refusal || self.context.dispatch.lock().is_breaker_open();
-        failed.is_provisional = is_retried && self.is_source_quiet(job).await;
-        let is_confirmed = job.admission.is_some_and(|admission| admission.follows_success);
-        let is_counted = self.context.dispatch.update(|scheduler, now| {
-            if failed.is_provisional {
-                scheduler.record_provisional(job, now);
-                return true;
-            }
-            let is_counted = scheduler.record_failure(job, &failed.error, now);
-            if is_refusal && !is_confirmed {
-                failed.breaker_opened = scheduler.await_open_breaker();
-            }
-            is_counted || failed.breaker_opened.is_some()
-        });
+        let is_counted = if failed.is_caused_by::<Refused>() {
+            self.record_refusal(job, failed).await
+        } else {
+            failed.is_provisional = self.is_source_quiet(job).await;
+            self.context.dispatch.update(|scheduler, now| {
+                if failed.is_provisional {
+                    scheduler.record_provisional(job, now);
+                    return true;
+                }
+                scheduler.record_failure(job, &failed.error, now)
+            })
+        };
         self.context.breaker_result.notify_one();
         is_counted
     }

@@ -14,7 +14,6 @@ use aftercommit_core::driver::key_rule::keyless_partition;
 use aftercommit_core::driver::{DeliveryId, Next, inert};
 use aftercommit_core::{ConsumerName, Failure, FailureClass, MessageId, RetryPolicy, Signal, Subscription};
 use metrics::Gauge;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::failures::stored_rows;
@@ -103,8 +102,6 @@ pub(crate) struct Breaker {
     /// Whether one message has failed for as long as the threshold's failures may take. Slow calls would otherwise delay the report.
     has_lasting_failure: bool,
     failing: Option<Failing>,
-    /// Notified if these failures open the breaker, and dropped if a success comes first.
-    awaits_opening: Vec<oneshot::Sender<()>>,
     last_error: String,
     probe: Option<DeliveryId>,
     next_probe: Instant,
@@ -150,7 +147,6 @@ impl Breaker {
             new_failures: 0,
             has_lasting_failure: false,
             failing: None,
-            awaits_opening: Vec::new(),
             last_error: String::new(),
             probe: None,
             next_probe: now,
@@ -184,7 +180,7 @@ impl Breaker {
         let failed_at = self.failed_at.get(&hash(job.counter_key()));
         let follows_success = failed_at.is_some_and(|at| *at < self.succeeded_at)
             || stored_rows(&job.deliveries).any(|row| row.follows_success);
-        Some(Admission { at: now, follows_success })
+        Some(Admission { at: now, follows_success, is_during_outage: self.is_open() })
     }
 
     /// Makes this delivery the probe, if one is due.
@@ -255,7 +251,6 @@ impl Breaker {
             self.failures = 0;
             self.new_failures = 0;
             self.failing = None;
-            self.awaits_opening.clear();
             self.next_start = now;
             self.has_lasting_failure = false;
             self.check(false, now);
@@ -289,25 +284,8 @@ impl Breaker {
             format!("message {}: {}", readable(id.as_str(), MAX_FIELD), readable(error, MAX_ERROR));
         self.failing = Some(Failing { since, last_at: now });
         self.check(false, now);
-        if self.is_open() {
-            for waiting in self.awaits_opening.drain(..) {
-                // Its message may not have become a dead letter.
-                let _ = waiting.send(());
-            }
-        }
         // A policy without retries asks for no second call, so only an open breaker overrides it.
         !self.is_open() && self.retry.next(FailureClass::Transient, 1) == Next::Exhausted
-    }
-
-    /// Follows an uncounted failure. Returns a receiver that succeeds if the breaker opens before a message succeeds, or `None` if it
-    /// is open.
-    pub(super) fn await_opening(&mut self) -> Option<oneshot::Receiver<()>> {
-        if self.is_open() {
-            return None;
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.awaits_opening.push(sender);
-        Some(receiver)
     }
 
     /// Forgets an arbitrary message to make room. Retries arrive in cycles, so forgetting the oldest would forget every one.

@@ -12,8 +12,10 @@ use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope,
 use super::{blocking_rows, changed_keys, duration, leasing, successors, triggers};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list};
 
-/// The value of the column `awaits` for [`Trigger::Traffic`]. The others are those of [`RouteWait`].
+/// The values of the column `awaits`, besides those of [`RouteWait`].
 pub(super) const TRAFFIC: &str = "traffic";
+const REFUSALS: &str = "refusals";
+pub(super) const REPAIR: &str = "repair";
 
 /// The columns that [`read_trigger`] reads.
 const TRIGGER: &str = "awaits, event_type, route_version";
@@ -71,7 +73,8 @@ pub(super) async fn pending(
     if conditions.is_empty() {
         return Ok(Vec::new());
     }
-    let states = if triggers.contains(&Trigger::Traffic) { "'retrying', 'dead'" } else { "'dead'" };
+    let has_retries = triggers.iter().any(|trigger| matches!(trigger, Trigger::Traffic | Trigger::Repair));
+    let states = if has_retries { "'retrying', 'dead'" } else { "'dead'" };
     let has_waiting = if dialect.is_mysql {
         "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.waiting_key = f.key_id AND w.state = 'waiting')"
     } else {
@@ -172,7 +175,7 @@ fn failed_ago(dialect: &Dialect) -> String {
 
 fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
     let Trigger::Route(route) = trigger else {
-        return format!("awaits = '{TRAFFIC}'");
+        return format!("awaits = '{}'", name(trigger));
     };
     let equals = |column: &str, value: Option<&str>| match value {
         Some(value) => format!("{column} = {}", dialect.search_text(value)),
@@ -186,20 +189,32 @@ fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
     )
 }
 
+/// The value of the column `awaits`.
+const fn name(trigger: &Trigger) -> &'static str {
+    match trigger {
+        Trigger::Route(route) => route.wait.as_str(),
+        Trigger::Refusals => REFUSALS,
+        Trigger::Repair => REPAIR,
+        _ => TRAFFIC,
+    }
+}
+
 /// The values of the columns `awaits` and `route_version`.
 pub(super) fn trigger_values(trigger: Option<Trigger>) -> [Value; 2] {
     match trigger {
         Some(Trigger::Route(route)) => [Value::text(route.wait.as_str()), Value::Text(route.version)],
-        Some(_) => [Value::text(TRAFFIC), Value::Text(None)],
+        Some(trigger) => [Value::text(name(&trigger)), Value::Text(None)],
         None => [Value::Text(None), Value::Text(None)],
     }
 }
 
 fn read_trigger(row: &Row, first_column: usize) -> Option<Trigger> {
-    if row.text(first_column)? == TRAFFIC {
-        return Some(Trigger::Traffic);
-    }
-    let wait = RouteWait::parse(row.text(first_column)?)?;
+    let wait = match row.text(first_column)? {
+        TRAFFIC => return Some(Trigger::Traffic),
+        REFUSALS => return Some(Trigger::Refusals),
+        REPAIR => return Some(Trigger::Repair),
+        other => RouteWait::parse(other)?,
+    };
     let event_type = row.text(first_column + 1).map(str::to_owned);
     let version = row.text(first_column + 2).map(str::to_owned);
     Some(Trigger::Route(MissingRoute::new(event_type, version, wait)))
@@ -257,9 +272,9 @@ async fn make_due<'a>(
     for row in rows.iter().filter(|row| free.contains(&row.key_id)) {
         let is_unchanged = |it: &&Row| it.int(0) == Some(row.id) && read_stamp(it, 3) == row.stamp;
         let Some(current) = current.iter().find(is_unchanged) else { continue };
-        let Some((state, attempts)) = triggers::replay(row, current.small_count(2)) else { continue };
-        sql.push(update_row(dialect, row, state, attempts));
-        sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, attempts)));
+        let Some(replayed) = triggers::replay(row, current.small_count(2)) else { continue };
+        sql.push(update_row(dialect, row, &replayed));
+        sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, replayed.attempts)));
         changed.push(row);
     }
     sql.push(delete_empty_keys(dialect, &locked, "owner IS NULL"));
@@ -267,14 +282,17 @@ async fn make_due<'a>(
     Ok(changed)
 }
 
-fn update_row(dialect: &Dialect, row: &PendingReplay, state: State, attempts: u32) -> String {
+fn update_row(dialect: &Dialect, row: &PendingReplay, replayed: &triggers::Replayed) -> String {
     let id = row.id;
+    let triggers::Replayed { state, attempts, trigger } = replayed;
+    let trigger =
+        trigger.as_ref().map_or_else(|| NO_TRIGGER.to_owned(), |it| format!("awaits = '{}'", name(it)));
     let mut item = HistoryItem::action(REPLAYED);
     item.reason = Some(triggers::reason(row).to_owned());
     // Where keys do not block, the due times order a key's rows, and only its first ones are leased with this change.
-    let due = if state == State::Waiting { "stored_at" } else { dialect.clock.now };
+    let due = if *state == State::Waiting { "stored_at" } else { dialect.clock.now };
     format!(
-        "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, {NO_TRIGGER}, blocks_key = false, {} \
+        "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, {trigger}, blocks_key = false, {} \
          WHERE id = {id}",
         dialect.using("PRIMARY"),
         state.as_str(),

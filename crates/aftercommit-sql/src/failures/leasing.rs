@@ -10,6 +10,7 @@ use aftercommit_inbox::driver::failures::{
 };
 use time::OffsetDateTime;
 
+use super::auto_replays::REPAIR;
 use super::keys::{
     BY_DUE, IN_ORDER, LAST_APPLIED, blocking_dead_letter, due_from, first_waiting, has_key, in_scope,
     key_ids, reschedule,
@@ -282,7 +283,7 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
     let Some(((_, first), others)) = chosen.split_first() else { return Ok(Vec::new()) };
     // With a parameter, PostgreSQL sends the bodies in binary instead of hexadecimal.
     let sql = format!(
-        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} THEN gap_last_applied END \
+        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} THEN gap_last_applied END, awaits \
          FROM {{failures}} WHERE id IN ($1, {})",
         db.dialect().clock.now,
         list(others.iter().map(|(_, id)| id)),
@@ -298,6 +299,7 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
         due.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
         due.is_corrupt = is_corrupt;
         due.expired_gap = row.int(5);
+        due.awaits_repair = row.text(6) == Some(REPAIR);
         Some(due)
     };
     Ok(chosen.iter().filter_map(due_row).collect())

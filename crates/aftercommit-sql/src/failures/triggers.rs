@@ -9,6 +9,8 @@ pub(crate) fn after(transition: &Transition) -> Option<Trigger> {
     let storable = |text: Option<&String>| text.map(|text| readable(text, MAX_FIELD));
     match (transition.trigger.as_ref()?, transition.state()) {
         (Trigger::Traffic, State::Retrying | State::Dead) => Some(Trigger::Traffic),
+        (Trigger::Refusals, State::Dead) => Some(Trigger::Refusals),
+        (Trigger::Repair, State::Retrying) => Some(Trigger::Repair),
         (Trigger::Route(route), State::Dead) => {
             let event_type = storable(route.event_type.as_ref());
             let version = storable(route.version.as_ref());
@@ -24,13 +26,29 @@ pub(crate) fn is_provisional_with_key(record: &Record, transition: &Transition) 
     is_provisional && record.ordering_key.is_some()
 }
 
-/// The state and the attempts with which a row runs again, or `None` if it is not its turn.
-pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<(State, u32)> {
-    if *row.stamp.trigger.as_ref()? == Trigger::Traffic {
-        return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt.into())));
+/// What a row is when it runs again.
+pub(crate) struct Replayed {
+    pub(crate) state: State,
+    pub(crate) attempts: u32,
+    pub(crate) trigger: Option<Trigger>,
+}
+
+/// Returns `None` if it is not the row's turn.
+pub(crate) fn replay(row: &PendingReplay, attempts: u32) -> Option<Replayed> {
+    match row.stamp.trigger.as_ref()? {
+        Trigger::Traffic => {
+            let attempts = attempts.saturating_sub(row.repeats_attempt.into());
+            Some(Replayed { state: State::Retrying, attempts, trigger: None })
+        }
+        Trigger::Refusals => {
+            Some(Replayed { state: State::Retrying, attempts: 0, trigger: Some(Trigger::Repair) })
+        }
+        // It has not run yet, so the later rows of its key can be loaded with it.
+        _ => {
+            let is_first = row.stamp.first_unfinished.is_none_or(|first| first > row.id);
+            is_first.then_some(Replayed { state: State::Waiting, attempts: 0, trigger: None })
+        }
     }
-    // It has not run yet, so the later rows of its key can be loaded with it.
-    row.stamp.first_unfinished.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
 }
 
 /// Whether a row is a dead letter that may not block its key. [`Scope::dead_letter_blocks`] then decides by the key.
@@ -43,6 +61,7 @@ pub(crate) fn can_be_overtaken(scope: &Scope, row: &PendingReplay) -> bool {
 pub(crate) const fn reason(row: &PendingReplay) -> &'static str {
     match row.stamp.trigger {
         Some(Trigger::Route(_)) => "a deployment has its route",
+        Some(Trigger::Refusals) => "a series of refusals has followed",
         _ => "traffic has returned",
     }
 }

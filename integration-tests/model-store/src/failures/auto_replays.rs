@@ -63,11 +63,14 @@ fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Execut
     }
     let mut changed = Vec::new();
     for (wanted, row) in unchanged {
-        let Some((state, attempts)) = triggers::replay(wanted, row.attempts) else { continue };
+        let Some(triggers::Replayed { state, attempts, trigger }) = triggers::replay(wanted, row.attempts)
+        else {
+            continue;
+        };
         changed.push((row.key_id, row.id));
         update(
             db,
-            FailureRow { state, attempts, trigger: None, blocks_key: false, ..row },
+            FailureRow { state, attempts, trigger, blocks_key: false, ..row },
             triggers::reason(wanted),
         )?;
     }

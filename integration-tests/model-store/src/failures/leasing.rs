@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::dead_letters::State;
-use aftercommit_inbox::driver::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
+use aftercommit_inbox::driver::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope, Trigger};
 
 use super::keys::{self, Order};
 use super::selection::{self, Candidate, Head, Rule};
@@ -187,5 +187,6 @@ fn load(db: &Engine, (key, id): (KeyId, i64)) -> Option<DueRow> {
     let mut due = DueRow::new(id, key, message);
     (due.ordering_key, due.message_id) = (row.ordering_key.clone(), row.message_id.clone());
     (due.is_corrupt, due.expired_gap) = (is_corrupt, row.last_applied.filter(|_| row.due_at <= db.now()));
+    due.awaits_repair = row.trigger == Some(Trigger::Repair);
     Some(due)
 }

@@ -53,23 +53,28 @@ async fn batch_without_records_is_dead_lettered_whole_and_pauses_nothing(
 ) {
     let application = Application::new(database);
     let ids = ["a1", "a2", "a3", "b1"];
-    let _running = start_with(application.consumer(database.connect(4), async |_, _| Ok(())), &ids).await;
+    let (running, _broker) =
+        start_with(application.consumer(database.connect(4), async |_, _| Ok(())), &ids).await;
     sleep(SECOND * 600).await;
     assert_eq!(dead_letter_ids(store, FailureClass::Unverified).await, ids);
     assert_eq!((application.calls().len(), pause_reason(store).await), (1, None));
+    assert!(running.health().is_ready());
 }
 
 async fn batch_whose_claim_commits_alone_is_dead_lettered_whole(database: &Database, store: &ModelStore) {
     let application = Application::new(database);
     let respond = async |application: Application, ids: String| {
         application.commit(&ids).await;
-        Err(Failure::transient("500"))
+        if ids.contains("a1") { Err(Failure::transient("500")) } else { Ok(()) }
     };
-    let ids = ["a1", "a2", "b1"];
-    let _running = start_with(application.consumer(database.connect(4), respond), &ids).await;
-    sleep(SECOND * 600).await;
-    assert_eq!(dead_letter_ids(store, FailureClass::Transient).await, ids);
-    assert_eq!(application.calls().len(), 1);
+    // The last two are still queued when their key fails.
+    let ids = Vec::from_iter((10..22).map(|number| format!("a{number}")));
+    let ids = Vec::from_iter(ids.iter().map(String::as_str));
+    let (running, _broker) = start_with(application.consumer(database.connect(4), respond), &ids).await;
+    sleep(SECOND * 10).await;
+    assert_eq!(dead_letter_ids(store, FailureClass::Transient).await, ids[..10]);
+    assert_eq!(application.calls_in_order(), [ids[..10].join(","), ids[10..].join(",")]);
+    assert!(running.health().is_ready());
 }
 
 async fn reused_id_in_a_batch_blocks_only_later_messages(database: &Database, store: &ModelStore) {

@@ -10,6 +10,10 @@ trials!(
     record_decides_after_a_restart_of_the_database,
     single_refusals_are_dead_letters_without_a_retry,
     series_of_refusals_runs_again_in_order_after_the_repair,
+    series_that_instances_share_runs_again_after_the_repair,
+    series_across_a_restart_runs_again_after_the_repair,
+    refusal_that_arrives_after_the_repair_is_retried,
+    refusal_after_an_outage_does_not_stop_a_source_without_keys,
     refusals_that_continue_after_a_success_are_dead_letters,
     instance_whose_application_is_down_leaves_its_source_and_returns,
 );
@@ -70,6 +74,20 @@ async fn single_refusals_are_dead_letters_without_a_retry(database: &Database, s
     );
 }
 
+fn refused_until(
+    is_repaired: &Arc<AtomicBool>,
+    application: &Application,
+    database: &Database,
+) -> Consumer<ModelStore> {
+    let flag = Arc::clone(is_repaired);
+    application.consumer(database.connect(4), move |application, id| {
+        let is_repaired = flag.load(Ordering::SeqCst);
+        async move {
+            if is_repaired { correct(application, id).await } else { Err(Refused::failure("400".to_owned())) }
+        }
+    })
+}
+
 async fn series_of_refusals_runs_again_in_order_after_the_repair(database: &Database, _: &ModelStore) {
     let broker = broker_with(&subscription(), &[]).await;
     let ids = Vec::from_iter((10..40).map(|number| format!("{}-{number}", number % 2)));
@@ -77,14 +95,7 @@ async fn series_of_refusals_runs_again_in_order_after_the_repair(database: &Data
     publish_messages(&*broker, messages.collect()).await;
     let application = Application::new(database);
     let is_repaired = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&is_repaired);
-    let respond = move |application, id| {
-        let is_repaired = flag.load(Ordering::SeqCst);
-        async move {
-            if is_repaired { correct(application, id).await } else { Err(Refused::failure("400".to_owned())) }
-        }
-    };
-    let running = start(application.consumer(database.connect(4), respond), &broker).await;
+    let running = start(refused_until(&is_repaired, &application, database), &broker).await;
     sleep(SECOND * 300).await;
     assert_eq!(running.health().not_ready()[0].part, "circuit breaker");
     application.calls.lock().unwrap().clear();
@@ -95,6 +106,92 @@ async fn series_of_refusals_runs_again_in_order_after_the_repair(database: &Data
         let of_key = |ids: Vec<String>| Vec::from_iter(ids.into_iter().filter(|id| id.starts_with(key)));
         assert_eq!(of_key(application.calls_in_order()), of_key(ids.clone()));
     }
+}
+
+async fn series_that_instances_share_runs_again_after_the_repair(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &[]).await;
+    let application = Application::new(database);
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let mut instances = Vec::new();
+    for _ in 0..3 {
+        instances.push(start(refused_until(&is_repaired, &application, database), &broker).await);
+    }
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        publish(&*broker, &[id]).await;
+        sleep(SECOND * 30).await;
+    }
+    assert!(instances.iter().any(|it| !it.health().is_ready()));
+    is_repaired.store(true, Ordering::SeqCst);
+    sleep(SECOND * 20).await;
+    let applied: u64 = instances.iter().map(|it| applied_and_duplicates(it)[0]).sum();
+    assert_eq!((applied, database.stored_messages()), (6, Vec::new()));
+}
+
+async fn series_across_a_restart_runs_again_after_the_repair(database: &Database, store: &ModelStore) {
+    let broker = broker_with(&subscription(), &["a", "b", "c"]).await;
+    let application = Application::new(database);
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let first = start(refused_until(&is_repaired, &application, database), &broker).await;
+    first.until(sleep(SECOND * 60)).await.unwrap();
+    assert_eq!(application.calls(), ["a", "b", "c"]);
+    assert_eq!(dead_letter_ids(store, FailureClass::Poison).await, ["a", "b", "c"]);
+
+    publish(&*broker, &["d", "e"]).await;
+    let second = start(refused_until(&is_repaired, &application, database), &broker).await;
+    sleep(SECOND * 60).await;
+    is_repaired.store(true, Ordering::SeqCst);
+    sleep(SECOND * 20).await;
+    assert_eq!((applied_and_duplicates(&second), database.stored_messages()), ([5, 0], Vec::new()));
+}
+
+async fn refusal_that_arrives_after_the_repair_is_retried(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["a", "b", "c", "d", "e"]).await;
+    let application = Application::new(database);
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_repaired);
+    let respond = move |application, id: String| {
+        let is_repaired = flag.load(Ordering::SeqCst);
+        async move {
+            if is_repaired {
+                return correct(application, id).await;
+            }
+            if id == "slow" {
+                sleep(SECOND * 20).await;
+            }
+            Err(Refused::failure("400".to_owned()))
+        }
+    };
+    let running = start(application.consumer(database.connect(4), respond), &broker).await;
+    sleep(SECOND * 60).await;
+    publish(&*broker, &["slow"]).await;
+    sleep(SECOND).await;
+    is_repaired.store(true, Ordering::SeqCst);
+    sleep(SECOND * 60).await;
+    assert_eq!((applied_and_duplicates(&running), database.stored_messages()), ([6, 0], Vec::new()));
+}
+
+async fn refusal_after_an_outage_does_not_stop_a_source_without_keys(
+    database: &Database,
+    store: &ModelStore,
+) {
+    let broker = broker_with(&subscription(), &["bad", "good"]).await;
+    let application = Application::new(database);
+    let ends_at = Instant::now() + SECOND * 60;
+    let respond = move |application, id| async move {
+        if Instant::now() < ends_at {
+            return Err(Failure::transient("503"));
+        }
+        refuses_bad_ones(application, id).await
+    };
+    let running = start(application.consumer(database.connect(4), respond).ordered_keyless(), &broker).await;
+    sleep(SECOND * 59).await;
+    assert_eq!(
+        (running.health().is_ready(), application.calls().contains(&"good".to_owned())),
+        (false, false)
+    );
+    sleep(SECOND * 20).await;
+    assert_eq!(dead_letter_ids(store, FailureClass::Poison).await, ["bad"]);
+    assert_eq!((applied_and_duplicates(&running), running.health().is_ready()), ([1, 0], true));
 }
 
 async fn refusals_that_continue_after_a_success_are_dead_letters(database: &Database, store: &ModelStore) {
