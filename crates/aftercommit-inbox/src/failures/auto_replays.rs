@@ -40,7 +40,9 @@ pub(crate) struct AutoReplays {
     other_routes: Arc<OtherRoutes>,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
-    /// Notified when a lane has stored one, or a refused message while the circuit breaker is open.
+    /// Where keys do not block, those whose messages were stored behind such a row. Only the lane that has a key adds or removes it.
+    pub(crate) queued_keys: Mutex<BTreeSet<KeyId>>,
+    /// Notified when a lane has stored a row that waits for traffic, or a refused message while the circuit breaker is open.
     pub(crate) stored: Notify,
 }
 
@@ -79,6 +81,7 @@ impl AutoReplays {
             control: consumer.store.consumer_control(),
             other_routes: Arc::clone(other_routes),
             provisional: Mutex::default(),
+            queued_keys: Mutex::default(),
             stored: Notify::new(),
         }
     }

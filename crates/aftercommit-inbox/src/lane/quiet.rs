@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::Lane;
 use super::rows::{is_new, unhandled_record};
-use crate::failures::{Storage, stored_rows};
+use crate::failures::auto_replays::AutoReplays;
+use crate::failures::{KeyId, Storage, stored_rows};
 use crate::job::Job;
 use crate::scheduler::holds::Until;
 use crate::scheduler::key_of;
@@ -52,18 +53,20 @@ impl Lane {
         deliveries: &mut Vec<Delivery>,
     ) {
         let Some(auto_replays) = &storage.auto_replays else { return };
-        let provisional = auto_replays.provisional_keys();
-        if provisional.is_empty() {
+        let mut waiting = auto_replays.provisional_keys();
+        if waiting.is_empty() && auto_replays.queued_keys.lock().is_empty() {
             return;
         }
         let key_id = |delivery: &Delivery| key_of(delivery).map(|key| storage.scope.key_id(key));
-        let is_behind =
-            |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| provisional.contains(&id));
+        let new_keys = BTreeSet::from_iter(deliveries.iter().filter(|it| is_new(it)).filter_map(key_id));
+        waiting.extend(self.still_queued(storage, auto_replays, &new_keys).await);
+        let is_behind = |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| waiting.contains(&id));
         let behind = Vec::from_iter(deliveries.extract_if(.., is_behind));
         if behind.is_empty() {
             return;
         }
         let keys = BTreeSet::from_iter(behind.iter().filter_map(key_id));
+        auto_replays.queued_keys.lock().extend(&keys);
         let settings = &self.context.settings;
         let records = Vec::from_iter(behind.iter().map(|it| unhandled_record(&storage.scope, it, settings)));
         self.connection.release_for_call().await;
@@ -78,6 +81,27 @@ impl Lane {
         }
         storage.schedule.poll_within(Duration::ZERO);
         self.context.settler.submit(behind.into_iter().map(|it| (it, Action::Stored)).collect());
+    }
+
+    /// Returns those of `keys` whose messages were stored behind a row and have not all run. That row stops waiting for traffic once it
+    /// is due, and a later message would then overtake them all.
+    async fn still_queued(
+        &mut self,
+        storage: &Storage,
+        auto_replays: &AutoReplays,
+        keys: &BTreeSet<KeyId>,
+    ) -> Vec<KeyId> {
+        let queued = Vec::from_iter(auto_replays.queued_keys.lock().intersection(keys).copied());
+        if queued.is_empty() {
+            return queued;
+        }
+        let arguments = (&storage.scope, &queued);
+        let with_rows = self.connection.call(&arguments, |session, _, (scope, keys)| {
+            Box::pin(async { session.failures().blocked(scope, keys).await })
+        });
+        let Some(with_rows) = with_rows.await else { return queued };
+        auto_replays.queued_keys.lock().retain(|key| with_rows.contains(key) || !queued.contains(key));
+        with_rows
     }
 
     /// Holds these deliveries, and with them the `others` of their keys.

@@ -19,6 +19,7 @@ on_each_database!(
     with_model [
         outage_on_a_quiet_source_ends_with_the_next_success,
         new_message_of_its_key_runs_after_a_provisional_dead_letter,
+        later_message_does_not_overtake_those_stored_behind_a_provisional_dead_letter,
         dead_letter_that_a_retry_of_its_key_overtakes_stays_dead,
         bad_message_runs_once_more_and_stays_dead,
         provisional_dead_letter_blocks_its_key_until_it_is_resolved,
@@ -94,6 +95,22 @@ async fn new_message_of_its_key_runs_after_a_provisional_dead_letter<S: Store>(d
         assert_eq!(it.recorder.order_of("a"), [1, 2, 3]);
         stop(running).await;
     }
+}
+
+async fn later_message_does_not_overtake_those_stored_behind_a_provisional_dead_letter<S: Store>(
+    database: &Database<S>,
+) {
+    let it = harness(database, retry()).await;
+    stop(dead_letter(&it, Mode::Single, CALLS).await).await;
+    it.send((2..30).map(|number| message("a", number))).await;
+    // The rows outlast the review, which finds that none of them waits for traffic any more.
+    let slow = it.consumer(Mode::Batch).await.circuit_breaker().rate_limit(1, Duration::from_millis(70));
+    let running = it.start(slow).await;
+    eventually(async || it.recorder.order_of("a").len() >= 15, true).await;
+    it.send([message("a", 30)]).await;
+    it.expect(30, &[]).await;
+    assert_eq!(it.recorder.order_of("a"), Vec::from_iter(1..=30));
+    stop(running).await;
 }
 
 async fn dead_letter_that_a_retry_of_its_key_overtakes_stays_dead<S: Store>(database: &Database<S>) {
