@@ -8,6 +8,7 @@ pub use crate::choice::Choice;
 pub use crate::dead_letter::{Detail, Diagnostics};
 pub use crate::delivery::DeliveryId;
 pub use crate::progress::Progress;
+pub use crate::queue_tables::QueueTables;
 pub use crate::retry::Next;
 pub use crate::text::{inert, is_terminal_control};
 pub use crate::waiting::Waiting;
@@ -144,5 +145,7 @@ pub mod tls {
 
 /// Spans under OpenTelemetry's messaging conventions.
 pub mod trace {
-    pub use crate::trace::{process, publish, publish_copy, record_error, with_current_context};
+    pub use crate::trace::{
+        begin_publish, process, publish, publish_copy, record_error, with_current_context,
+    };
 }

@@ -53,6 +53,7 @@ mod message;
 mod origin;
 mod progress;
 mod publisher;
+mod queue_tables;
 mod retry;
 mod route_summary;
 mod secret;

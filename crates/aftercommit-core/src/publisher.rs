@@ -4,6 +4,10 @@ use async_trait::async_trait;
 
 use crate::BoxError;
 use crate::message::Message;
+use crate::queue_tables::QueueTables;
+
+/// A destination displays this many bytes of its name, and of its routing key. No broker with a limit accepts more.
+const MAX_DISPLAYED: usize = 256;
 
 /// Publishes messages and waits for the broker to confirm them.
 ///
@@ -54,6 +58,18 @@ pub trait Publisher: Send + Sync {
         let _ = message;
         Ok(())
     }
+
+    /// A size in bytes above which it refuses every body. A relay fails an event that is far larger without reading it. The default
+    /// knows no such size.
+    fn max_message_size(&self) -> Option<usize> {
+        None
+    }
+
+    /// The tables into which it inserts, so that an outbox in the same database can insert its events itself. That bypasses
+    /// [`publish`](Self::publish), so a wrapper returns `None`, as the default does.
+    fn queue_tables(&self) -> Option<QueueTables> {
+        None
+    }
 }
 
 /// Where a message is published.
@@ -83,12 +99,19 @@ impl Destination {
 
 impl std::fmt::Display for Destination {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", shortened(&self.name))?;
         if self.routing_key.is_empty() {
-            write!(f, "{}", self.name)
-        } else {
-            write!(f, "{}/{}", self.name, self.routing_key)
+            return Ok(());
         }
+        write!(f, "/{}", shortened(&self.routing_key))
     }
+}
+
+/// A producer can write a name of any length, and every error about its event quotes it.
+pub(crate) fn shortened(name: &str) -> impl std::fmt::Display {
+    let start = &name[..name.floor_char_boundary(MAX_DISPLAYED)];
+    let mark = if start.len() < name.len() { "…" } else { "" };
+    std::fmt::from_fn(move |f| write!(f, "{start}{mark}"))
 }
 
 /// A message to publish and its destination.

@@ -32,7 +32,7 @@ use tracing::{Instrument as _, Span};
 use crate::envelope::header::TRACEPARENT;
 use crate::headers::Headers;
 use crate::message::Message;
-use crate::publisher::{Outgoing, PublishError, Publisher, Receipt};
+use crate::publisher::{Outgoing, PublishError, Publisher, Receipt, shortened};
 use crate::subscription::Subscription;
 use crate::text::inert;
 
@@ -92,11 +92,17 @@ pub fn publish(
     publisher: &dyn Publisher,
     mut outgoing: Outgoing,
 ) -> impl Future<Output = Result<Receipt, PublishError>> {
-    let span = publish_span(system, "producer", &outgoing);
+    let span = begin_publish(system, &mut outgoing);
+    send(span, publisher.publish(outgoing))
+}
+
+/// Starts the span of [`publish`], for a caller that stores the message itself.
+pub fn begin_publish(system: &'static str, outgoing: &mut Outgoing) -> Span {
+    let span = publish_span(system, "producer", outgoing);
     if !span.is_disabled() {
         w3c::inject(&span, &mut outgoing.message.headers);
     }
-    send(span, publisher.publish(outgoing))
+    span
 }
 
 /// Like [`publish`], for a retry or dead letter, whose headers stay as they were received.
@@ -121,13 +127,13 @@ fn publish_span(system: &'static str, kind: &'static str, outgoing: &Outgoing) -
     let name = if to.name.is_empty() { &to.routing_key } else { &to.name };
     let span = tracing::info_span!(
         "publish",
-        otel.name = %format_args!("publish {}", inert(name)),
+        otel.name = %format_args!("publish {}", inert(shortened(name))),
         otel.kind = kind,
         otel.status_code = Empty,
         messaging.system = system,
         messaging.operation.name = "publish",
         "messaging.operation.type" = "send",
-        messaging.destination.name = %inert(name),
+        messaging.destination.name = %inert(shortened(name)),
         messaging.message.id = Empty,
         messaging.message.conversation_id = Empty,
         "error.type" = Empty,

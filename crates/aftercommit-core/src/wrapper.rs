@@ -61,6 +61,14 @@ use crate::target::BrokerIdentity;
 ///     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
 ///         self.0.check_size(message).await
 ///     }
+///
+///     fn max_message_size(&self) -> Option<usize> {
+///         self.0.max_message_size()
+///     }
+///
+///     fn queue_tables(&self) -> Option<aftercommit_core::driver::QueueTables> {
+///         None
+///     }
 /// }
 ///
 /// fn logged(broker: Arc<dyn Broker>) -> Arc<dyn Broker> {

@@ -17,6 +17,7 @@ mod delivery;
 mod delivery_limit;
 pub(crate) mod other_routes;
 mod poller;
+mod queued_keys;
 pub(crate) mod record;
 mod refusals;
 mod review;

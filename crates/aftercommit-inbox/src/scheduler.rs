@@ -222,6 +222,9 @@ impl Scheduler {
         // Several messages of one key fail together if they were in one call.
         let earlier = self.batches[lane].holds.iter_mut().find(|hold| key.is_some() && hold.key() == key);
         if let Some(earlier) = earlier {
+            if let (Until::Due(earlier), Until::Due(due)) = (&mut earlier.until, until) {
+                *earlier = due.max(*earlier);
+            }
             return earlier.deliveries.extend(deliveries);
         }
         let key = key.map(|key| (key.into(), self.metrics.key_blocked()));

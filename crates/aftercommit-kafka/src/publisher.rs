@@ -83,4 +83,8 @@ impl Publisher for KafkaPublisher {
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         prepare(message).map_or(Ok(()), |prepared| self.check_prepared(&message.destination, &prepared))
     }
+
+    fn max_message_size(&self) -> Option<usize> {
+        Some(self.config.max_message_size)
+    }
 }

@@ -85,6 +85,10 @@ impl Publisher for MemoryPublisher {
         let checked = self.server.lock().check_size(message);
         checked.map_err(|reason| PublishError::TooLarge { destination: message.destination.clone(), reason })
     }
+
+    fn max_message_size(&self) -> Option<usize> {
+        Some(self.server.lock().settings.max_size)
+    }
 }
 
 impl State {

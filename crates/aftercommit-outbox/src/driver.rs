@@ -7,10 +7,12 @@
 
 use aftercommit_core::{BoxFuture, Broker, ConfigError};
 
+pub use crate::moves::{MoveTarget, Moved};
 pub use crate::order::{Queued, publish_order};
 pub use crate::relay::running::WakeHandle;
+pub use crate::sender::ordering::in_publish_order;
 pub use crate::store::{
-    Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, Place, Token, Unsent, Verdict,
+    Backlog, ClaimRequest, Claimed, Destinations, HasOutbox, MAX_METADATA, Place, Token, Unsent, Verdict,
 };
 
 /// Checks a relay's settings as its start does, without a server. `prefix` is the one that its service gives it.

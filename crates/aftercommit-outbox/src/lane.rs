@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::lane::batch::{InFlightBatch, InFlightBatches, Resumed};
+use crate::lane::claim::Taken;
 use crate::lane::failed::OnFailed;
 use crate::lane::kind::LaneKind;
 use crate::lane::lease::Lease;
@@ -105,14 +106,23 @@ impl Lane {
                 .map_or(poll_every, |quick| quick.max(rest.unwrap_or_default()).min(poll_every)),
             LaneKind::Fresh | LaneKind::All => poll_every,
         };
-        let woken = tokio::time::timeout(interval, async {
+        let woken = async {
             if let Some(rest) = rest {
                 tokio::time::sleep(rest).await;
             }
             self.wake.notified().await;
-        });
-        if matches!(self.store.stop.run_until_cancelled(woken).await, Some(Ok(()))) {
-            self.last_active = Instant::now();
+        };
+        let due = async {
+            tokio::time::sleep(interval).await;
+            if self.kind == LaneKind::Fresh {
+                self.traffic.wait_for_poll(interval).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.store.stop.cancelled() => {}
+            () = woken => self.last_active = Instant::now(),
+            () = due => {}
         }
     }
 
@@ -132,12 +142,23 @@ impl Lane {
         let token = Token::new(&self.name, self.claims);
         let lease = Lease::begin(self.settings.lease);
         let newer_than = self.scan.newer_than();
-        let events = self.claim(&token, limit, newer_than).await?;
+        // Refused events, and those that follow an unanswered publish, need the broker's own response.
+        let may_move = self.kind == LaneKind::Fresh && !permit.is_isolated();
+        let claimed_at = Instant::now();
+        let Taken { claimed: events, moved, .. } = self.claim(&token, limit, newer_than, may_move).await?;
+        if self.kind == LaneKind::Fresh && !self.is_drained {
+            // The other lanes leave the polls to this one, so they have not seen the backlog.
+            self.wake.notify_one();
+        }
+        if moved > 0 {
+            self.traffic.record();
+            self.adapt_batch_size(claimed_at.elapsed(), moved, moved);
+        }
         if events.is_empty() {
             if newer_than.is_none() {
                 sender.nothing_is_due(&permit, self.kind);
             }
-            return Ok(0);
+            return Ok(moved);
         }
         let started = Instant::now();
         let count = events.len();
@@ -162,7 +183,7 @@ impl Lane {
             self.traffic.record();
         }
         self.adapt_batch_size(started.elapsed(), count, answered);
-        Ok(count)
+        Ok(moved + count)
     }
 
     /// Shrinks the batch when confirmations are slow, so that few events are held for long, and grows it when they are

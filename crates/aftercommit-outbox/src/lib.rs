@@ -22,6 +22,7 @@ mod error;
 mod event;
 mod lane;
 mod metrics;
+mod moves;
 mod order;
 mod relay;
 mod routes;

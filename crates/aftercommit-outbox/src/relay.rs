@@ -11,6 +11,7 @@ mod routes;
 pub(crate) mod running;
 pub(crate) mod settings;
 mod start;
+mod takeover;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -94,7 +95,7 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets the maximum number of events per claim. Default: 2000. A claim also stops at 8 MiB of payloads.
+    /// Sets the maximum number of events per claim. Default: 2000. A claim also stops at 8 MiB.
     ///
     /// Claims start at 200 events, and double while they are full and quickly confirmed.
     #[must_use]
@@ -120,8 +121,8 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets how long claimed events are reserved, and so how long they wait if this process dies. Default: 60 s. Must
-    /// be at least the publish timeout plus 10 s.
+    /// Sets how long claimed events stay reserved without a renewal, and so how long they wait if this process freezes. Default: 10 s.
+    /// Must be at least 3 s. The relay renews the lease however long a publish takes.
     #[must_use]
     pub const fn lease(mut self, time: Duration) -> Self {
         self.settings.lease = time;

@@ -25,10 +25,12 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore
 use tokio::time::Instant;
 
 use crate::lane::kind::LaneKind;
+use crate::moves::MoveTarget;
 use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;
 use crate::sender::unroutable::{AllowedUnroutable, RemovedBindings};
+use crate::store::BYTES;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -142,6 +144,16 @@ impl Sender {
             topic_prefix: self.topic_prefix.clone(),
             ..Self::new(self.system, publisher, self.publish_timeout, in_flight)
         }
+    }
+
+    /// Returns `None` unless the broker has its queues in tables.
+    pub(crate) fn move_target(&self) -> Option<MoveTarget> {
+        Some(MoveTarget::new(self.publisher.queue_tables()?, self.topic_prefix.clone()))
+    }
+
+    /// An event that fits in a claim is read even if it is too large, because the publisher's own error names its setting.
+    pub(crate) fn max_payload(&self) -> usize {
+        self.publisher.max_message_size().map_or(usize::MAX, |max| max.max(BYTES))
     }
 
     pub(crate) const fn is_for_stalled(&self) -> bool {
@@ -303,8 +315,8 @@ mod tests {
         let publish_timeout = Duration::from_secs(5);
         let sender = Sender::new("any", Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
-        // Ten per second; the last ones that the lease covers start after five seconds.
-        let outcomes = publish_all(&sender, &events, &run, 2 * publish_timeout).await;
+        // Ten per second; the last ones start when the lease ends.
+        let outcomes = publish_all(&sender, &events, &run, Duration::from_secs(5)).await;
         assert_eq!(slow.max_waiting.load(Ordering::Relaxed), 10);
         assert_eq!(outcomes.iter().filter(|outcome| outcome.is_sent()).count(), 60);
     }
@@ -326,7 +338,7 @@ mod tests {
         let is_over = AtomicBool::new(false);
         let sender = Sender::new("any", Box::new(Slow::default()), 5 * second, 10);
         let events = run(2).0;
-        let lease = Lease::begin(5 * second);
+        let lease = Lease::begin(second / 2);
         let progress = Progress::default();
         tokio::time::advance(second).await;
         assert!(sender.publish(&events[0], &lease, &is_over, &progress, &|| {}).await.0.is_none());

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use crate::event::Event;
+use crate::moves::{MoveTarget, Moved};
 use crate::order::Orders;
 use crate::relay::running::WakeHandle;
 use crate::routes::{RecordedConsumer, RouteRecord};
@@ -145,6 +146,25 @@ pub trait OutboxStore: Send + Sync + 'static {
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError>;
 
+    /// Inserts the events that [`claim`](Self::claim) would return into the broker's queues, and marks them as published, in one durable
+    /// transaction. It leaves an event that the broker would refuse, and the later ones of its aggregate.
+    ///
+    /// Returns `None`, as by default, unless it has proved that the queues are in this database and it can write to them.
+    async fn move_to_queues(
+        &self,
+        target: &MoveTarget,
+        wanted: &ClaimRequest<'_>,
+    ) -> Result<Option<Moved>, StoreError> {
+        let _ = (target, wanted);
+        Ok(None)
+    }
+
+    /// Ends the leases of relays whose process is known to have ended, and returns the number of their events. A relay calls it twice a
+    /// second. By default no process is known to have ended, so every lease has to expire.
+    async fn release_abandoned(&self) -> Result<usize, StoreError> {
+        Ok(0)
+    }
+
     /// Renews the lease of the events that `token` still holds to `lease` from now, and returns their number.
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError>;
 
@@ -246,8 +266,10 @@ pub enum Cancellation {
 pub struct ClaimRequest<'a> {
     /// The maximum number of events.
     pub limit: usize,
-    /// The claim stops once its payloads total this many bytes. The first event is returned whatever its size.
+    /// The claim stops once the [sizes](Claimed::size) of its events total this many bytes. The first is returned whatever its size.
     pub bytes: usize,
+    /// An event with a larger payload is [oversized](Claimed::is_oversized).
+    pub max_payload: usize,
     /// The publish order per destination.
     pub orders: &'a Orders,
     /// The destinations. Events directly behind a selected one come with it whatever their routing key.
@@ -261,15 +283,20 @@ pub struct ClaimRequest<'a> {
 }
 
 /// Bounded because a relay keeps claimed events in memory.
-const BYTES: usize = 8 << 20;
+pub(crate) const BYTES: usize = 8 << 20;
+
+/// An event is [oversized](Claimed::is_oversized) if it has more bytes than this besides its payload. Parsed headers take many times
+/// their stored size.
+pub const MAX_METADATA: usize = 4 << 20;
 
 impl<'a> ClaimRequest<'a> {
-    /// Selects up to `limit` due events or 8 MiB of payloads, for any destination.
+    /// Selects up to `limit` due events or 8 MiB, for any destination.
     #[must_use]
     pub const fn new(limit: usize, orders: &'a Orders) -> Self {
         Self {
             limit,
             bytes: BYTES,
+            max_payload: usize::MAX,
             orders,
             destinations: Destinations::Except(&[]),
             refused: None,
@@ -279,9 +306,10 @@ impl<'a> ClaimRequest<'a> {
     }
 
     /// Whether these events reach one of the limits.
-    pub(crate) fn is_reached_by(&self, events: &[Claimed]) -> bool {
-        let sizes = events.iter().filter_map(|event| Some(event.message.body.as_ref()?.len()));
-        events.len() >= self.limit || sizes.sum::<usize>() >= self.bytes
+    #[must_use]
+    pub fn is_reached_by(&self, events: &[Claimed]) -> bool {
+        let bytes: usize = events.iter().map(|event| event.size).sum();
+        events.len() >= self.limit || bytes >= self.bytes
     }
 }
 
@@ -364,6 +392,14 @@ impl Token {
         Self(format!("{relay}/{claim}"))
     }
 
+    /// The start of every token of the relay with this [id](RelayHeartbeat::id).
+    #[must_use]
+    pub fn prefix_of(relay: &str) -> String {
+        let random = relay.rsplit(':').next().unwrap_or(relay);
+        // A claim stores it in every row, and a row that outgrows its page needs new index entries.
+        format!("{random:.12}/")
+    }
+
     /// Returns the token as it is stored.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -387,6 +423,11 @@ pub struct Claimed {
     pub destination: Destination,
     /// The message.
     pub message: Message,
+    /// The stored size in bytes: the payload, the headers and the other columns that a producer sets.
+    pub size: usize,
+    /// Whether it exceeds [`ClaimRequest::max_payload`] or [`MAX_METADATA`]. The store has then left out what is too large, and the relay
+    /// fails the event.
+    pub is_oversized: bool,
 }
 
 impl Claimed {
@@ -394,7 +435,8 @@ impl Claimed {
     #[must_use]
     pub fn new(id: impl Into<String>, destination: Destination, message: Message) -> Self {
         let id = id.into();
-        Self { id, sequence: None, attempts: 0, claims: 1, destination, message }
+        let size = message.size();
+        Self { id, sequence: None, attempts: 0, claims: 1, destination, message, size, is_oversized: false }
     }
 
     /// Returns the message to publish, with the event id and the sequence header. The key defaults to the aggregate id,

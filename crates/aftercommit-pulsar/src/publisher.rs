@@ -179,6 +179,10 @@ impl Publisher for PulsarPublisher {
         check_topic_limit(&prepared, target.ok().and_then(|target| target.max_message_size))
             .map_err(|failure| failure.into_error(message.destination.clone()))
     }
+
+    fn max_message_size(&self) -> Option<usize> {
+        Some(self.config.max_message_size)
+    }
 }
 
 fn check_topic_limit(prepared: &Prepared, max: Option<usize>) -> Result<(), Failure> {

@@ -13,5 +13,5 @@ pub mod topology;
 
 pub use publisher::{Envelope, MessageWriter, QueuePublisher, Routed};
 pub use settings::Settings;
-pub use source::{Mode, QueueSource};
+pub use source::{Mode, PREFETCH, QueueSource};
 pub use storage::{Claim, Claimed, Lease, Poll, QueueStorage, Token, millis};

@@ -1,8 +1,8 @@
 //! Publishes one row per matching queue, and returns after the commit.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use aftercommit_core::driver::QueueTables;
 use aftercommit_core::driver::headers::json::{self, TooDeep};
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
@@ -19,13 +19,20 @@ pub struct Envelope {
     pub headers: Option<String>,
     /// Its native properties, if it has any.
     pub native: Option<String>,
+    /// The bytes of its destination, which is stored with it.
+    destination_size: usize,
 }
 
 impl Envelope {
-    fn new(message: Message) -> Result<Self, TooDeep> {
+    /// Encodes the headers.
+    ///
+    /// # Errors
+    /// If they are nested too deeply.
+    pub fn new(destination: &Destination, message: Message) -> Result<Self, TooDeep> {
         let headers = json::encode(&message.headers)?;
         let native = json::encode(&message.native)?;
-        Ok(Self { message, headers, native })
+        let destination_size = destination.name.len() + destination.routing_key.len();
+        Ok(Self { message, headers, native, destination_size })
     }
 
     /// The stored size in bytes.
@@ -44,7 +51,7 @@ impl Envelope {
             &self.native,
         ];
         let texts = texts.map(|text| text.as_ref().map_or(0, String::len));
-        bytes.into_iter().chain(texts).sum()
+        self.destination_size + bytes.into_iter().chain(texts).sum::<usize>()
     }
 }
 
@@ -65,14 +72,15 @@ pub trait MessageWriter: Send + Sync {
     /// Durably inserts a message into every queue that its destination routes to. Concurrent calls keep their order.
     ///
     /// # Errors
-    /// If the tables cannot be used, which is unrelated to the message. It may have been stored.
+    /// If the tables cannot be used or the [deadline](Settings::publish_deadline) passes, which is unrelated to the message. It may have
+    /// been stored.
     ///
     /// # Cancel safety
     /// If cancelled, the message may still be stored.
     async fn write(&self, destination: Destination, envelope: Envelope) -> Result<Routed, BoxError>;
 
-    /// Explains a write that has not finished within this time.
-    fn describe_timeout(&self, deadline: Duration) -> String;
+    /// See [`Publisher::queue_tables`].
+    fn queue_tables(&self) -> Option<QueueTables>;
 }
 
 /// Publishes through a [`MessageWriter`].
@@ -89,19 +97,19 @@ impl QueuePublisher {
     }
 
     fn envelope(&self, destination: &Destination, outgoing: Outgoing) -> Result<Envelope, PublishError> {
-        let destination = || destination.clone();
-        let envelope = Envelope::new(outgoing.message).map_err(|TooDeep| PublishError::Refused {
-            destination: destination(),
-            reason: "the headers are nested too deeply".to_owned(),
-            later: false,
-        })?;
+        let envelope =
+            Envelope::new(destination, outgoing.message).map_err(|TooDeep| PublishError::Refused {
+                destination: destination.clone(),
+                reason: "the headers are nested too deeply".to_owned(),
+                later: false,
+            })?;
         let size = envelope.size();
         let max = self.settings.max_message_size;
         if size > max {
             let reason = format!(
                 "the message is {size} bytes including headers; the maximum is {max} (max_message_size)"
             );
-            return Err(PublishError::TooLarge { destination: destination(), reason });
+            return Err(PublishError::TooLarge { destination: destination.clone(), reason });
         }
         Ok(envelope)
     }
@@ -112,23 +120,26 @@ impl Publisher for QueuePublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let destination = message.destination.clone();
         let envelope = self.envelope(&destination, message)?;
-        let deadline = self.settings.publish_deadline;
-        match tokio::time::timeout(deadline, self.writer.write(destination.clone(), envelope)).await {
-            Ok(Ok(Routed::Stored(position))) => Ok(Receipt::new(destination, Some(position.to_string()))),
-            Ok(Ok(Routed::NoRoute)) => Err(PublishError::Unroutable { destination }),
-            Ok(Ok(Routed::NoExchange)) => {
+        match self.writer.write(destination.clone(), envelope).await {
+            Ok(Routed::Stored(position)) => Ok(Receipt::new(destination, Some(position.to_string()))),
+            Ok(Routed::NoRoute) => Err(PublishError::Unroutable { destination }),
+            Ok(Routed::NoExchange) => {
                 let reason =
                     "the exchange does not exist; declare a subscription that reads it (`topics` in a config file)".to_owned();
                 Err(PublishError::Refused { destination, reason, later: true })
             }
-            Ok(Err(error)) => {
+            Err(error) => {
                 Err(PublishError::Unknown { destination, reason: error.to_string(), source: Some(error) })
             }
-            Err(_) => {
-                let reason = self.writer.describe_timeout(deadline);
-                Err(PublishError::Unknown { destination, reason, source: None })
-            }
         }
+    }
+
+    fn max_message_size(&self) -> Option<usize> {
+        Some(self.settings.max_message_size)
+    }
+
+    fn queue_tables(&self) -> Option<QueueTables> {
+        self.writer.queue_tables()
     }
 
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {

@@ -28,7 +28,7 @@ use health::SourceHealth;
 use renewer::LeaseRenewer;
 
 /// The default limit on unsettled deliveries.
-const PREFETCH: u16 = 200;
+pub const PREFETCH: u16 = 200;
 
 /// The maximum poll interval while the storage or queue is unavailable.
 const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(1);
@@ -122,6 +122,10 @@ impl QueueSource {
         self.ready.extend(match fetched {
             Fetched::Claimed(held) if held.is_empty() => return Some(self.storage.poll_interval()),
             Fetched::Claimed(held) => held,
+            Fetched::Lost => {
+                self.ready.clear();
+                return None;
+            }
             Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => {
                 return Some(MAX_ERROR_BACKOFF);
             }
@@ -183,12 +187,8 @@ impl Source for QueueSource {
             // It adds what it claims to the leases.
             drop(fetching.await);
         }
-        let unsettled = self.leases.all();
-        if unsettled.is_empty() {
-            return Ok(());
-        }
         // A lost lease needs no release: its message is ready or claimed by another source.
-        self.storage.release(unsettled, None).await.map(drop).map_err(|error| SourceError::Backend {
+        self.storage.close(self.leases.all()).await.map_err(|error| SourceError::Backend {
             what: "failed to release unsettled messages; they are redelivered when their leases expire"
                 .to_owned(),
             source: Some(error),

@@ -21,7 +21,7 @@ pub struct Lease {
 /// A request to lease the oldest messages that are ready.
 #[derive(Debug)]
 pub struct Claim {
-    /// The token of the new leases.
+    /// The token of the new leases. It begins with the storage's [`holder`](QueueStorage::holder), or else the reader.
     pub token: Token,
     /// If set, nothing is claimed while the queue is leased with a token that starts differently.
     pub reader: Option<[u8; 8]>,
@@ -55,6 +55,8 @@ pub struct Claimed {
 pub enum Poll<T = Claimed> {
     /// The leased messages in the order of their positions. There are none if no message is ready, or the source must wait for a lease.
     Claimed(Vec<T>),
+    /// The source has lost all of its leases.
+    Lost,
     /// The queue does not exist.
     Missing,
     /// A read failed.
@@ -81,17 +83,23 @@ pub trait QueueStorage: Send + Sync {
     /// The maximum interval between the polls of an idle queue.
     fn poll_interval(&self) -> Duration;
 
+    /// The start of the next claim's token, if the storage can tell from it whether the source still runs.
+    fn holder(&self) -> Option<[u8; 8]>;
+
     /// Leases messages. An idle queue costs only a read.
     async fn poll(&self, claim: Claim) -> Poll;
 
     /// Extends the leases, and returns those that were lost.
     async fn renew(&self, leases: Vec<Lease>, visibility: Duration) -> Result<Vec<Lease>, BoxError>;
 
-    /// Deletes a message durably. Returns whether its lease was still held.
+    /// Deletes a message. Returns whether its lease was still held.
     async fn ack(&self, lease: Lease) -> Result<bool, BoxError>;
 
     /// Releases messages for redelivery, optionally after a delay. Returns whether all the leases were still held.
     async fn release(&self, leases: Vec<Lease>, after: Option<Duration>) -> Result<bool, BoxError>;
+
+    /// Follows a source's last claim, and releases the messages that it has not settled.
+    async fn close(&self, unsettled: Vec<Lease>) -> Result<(), BoxError>;
 
     /// Tests whether a write succeeds, without changing anything.
     async fn probe_write(&self) -> Result<(), BoxError>;

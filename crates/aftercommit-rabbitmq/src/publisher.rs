@@ -122,6 +122,10 @@ impl Publisher for RabbitPublisher {
         self.check_body(message)
     }
 
+    fn max_message_size(&self) -> Option<usize> {
+        Some(self.config.max_message_size())
+    }
+
     /// A quorum queue stores the publishes of one channel in order, and rejects single ones only at a length limit.
     ///
     /// An AMQP transaction cannot replace this: RabbitMQ 4.2 reports its commit even if a full quorum queue rejected the messages.

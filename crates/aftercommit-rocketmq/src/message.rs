@@ -16,7 +16,7 @@ use rand::RngExt as _;
 
 pub(crate) use identity::Positions;
 pub(crate) use incoming::{Incoming, incoming};
-pub(crate) use outgoing::{Unsendable, check_body_size, outgoing};
+pub(crate) use outgoing::{MAX_BODY, Unsendable, check_body_size, outgoing};
 
 /// Internal properties, written by the publisher and hidden from handlers by the source.
 mod own {

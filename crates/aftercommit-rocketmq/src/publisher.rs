@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::client::proto::{code, message_type};
 use crate::client::{Client, Route};
 use crate::error::ClientError;
-use crate::message::{Unsendable, check_body_size, outgoing};
+use crate::message::{MAX_BODY, Unsendable, check_body_size, outgoing};
 use crate::name::resource_name;
 use crate::topology::{create_topic_command, is_own_topic};
 use turns::Turns;
@@ -135,6 +135,10 @@ impl Publisher for RocketMqPublisher {
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         check_body_size(&message.message)
             .map_err(|reason| PublishError::TooLarge { destination: message.destination.clone(), reason })
+    }
+
+    fn max_message_size(&self) -> Option<usize> {
+        Some(MAX_BODY)
     }
 }
 

@@ -6,8 +6,6 @@
 pub use crate::dialect::mysql::MySqlSession;
 #[cfg(feature = "sqlx-postgres")]
 pub use crate::dialect::postgres::PgSession;
-#[cfg(feature = "sqlx-postgres")]
-pub use crate::dialect::postgres::notifier::PgNotifier;
 #[cfg(feature = "sqlx-sqlite")]
 pub use crate::dialect::sqlite::SqliteSession;
 #[cfg(feature = "_database")]

@@ -13,6 +13,7 @@ use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
 use crate::clock::parse_time;
+use crate::liveness::{LivenessLock, LockId};
 use crate::sharing::Sharing;
 pub(crate) use crate::syntax::{Dialect, list, or_null};
 
@@ -32,6 +33,12 @@ pub(crate) trait Database: Send + Sync {
     fn dialect(&self) -> &'static Dialect;
 
     fn sharing(&self) -> &Sharing;
+
+    /// Starts to take a lock that ends with this process.
+    fn liveness_lock(&self, id: LockId) -> LivenessLock;
+
+    /// Returns those of such locks that no process holds.
+    async fn free_locks(&self, ids: &[LockId]) -> Result<Vec<LockId>, StoreError>;
 
     /// The store's `InboxStore::check`.
     async fn check_as_worker(&self) -> Result<(), StoreError>;
@@ -87,6 +94,11 @@ pub(crate) trait OutboxExecutor: Send + Sync {
 
     /// Runs one INSERT or UPDATE, and commits it as durably as a claim.
     async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError>;
+
+    /// Waits for the transactions that are moving events to queues. Only PostgreSQL has them.
+    async fn wait_for_moves(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Deletes the events that were published more than `age` ago, and before `time`.
     async fn delete_published(

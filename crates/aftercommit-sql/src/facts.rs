@@ -8,7 +8,8 @@ use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::driver::control::Instance;
 use aftercommit_inbox::driver::control::facts::RecordedLoss;
 
-use crate::executor::{Database, Dialect, Durability, list};
+use crate::executor::{Database, Dialect, Durability, Row, list};
+use crate::liveness::LockId;
 
 pub(crate) async fn record_losses(
     database: &dyn Database,
@@ -81,9 +82,13 @@ async fn mark_route_missing(
 }
 
 /// It also deletes the expired relays, so the last relay's row stays until another runs.
-pub(crate) async fn record_relay(db: &dyn Database, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+pub(crate) async fn record_relay(
+    db: &dyn Database,
+    heartbeat: &RelayHeartbeat,
+    lock: Option<LockId>,
+) -> Result<(), StoreError> {
     let dialect @ Dialect { clock, text, .. } = db.dialect();
-    let [id, conditions] = [&*heartbeat.id, &conditions::encode_relay(heartbeat)].map(text);
+    let [id, conditions] = [&*heartbeat.id, &conditions::encode_relay(heartbeat, lock)].map(text);
     let now = clock.now;
     let has_stopped = heartbeat.has_stopped;
     let sql = format!(
@@ -99,6 +104,16 @@ pub(crate) async fn record_relay(db: &dyn Database, heartbeat: &RelayHeartbeat) 
 
 pub(crate) async fn running_relays(db: &dyn Database) -> Result<Vec<RelayHeartbeat>, StoreError> {
     relays(db, &format!("WHERE {}", is_running(db.dialect()))).await
+}
+
+/// Returns the running relays that have recorded a lock.
+pub(crate) async fn relay_locks(db: &dyn Database) -> Result<Vec<(RelayHeartbeat, LockId)>, StoreError> {
+    let sql = format!("SELECT instance, conditions FROM {{relays}} WHERE {}", is_running(db.dialect()));
+    let with_lock = |row: &Row| {
+        let text = row.string(1);
+        Some((conditions::decode_relay(row.string(0), &text), conditions::decode_lock(&text)?))
+    };
+    Ok(db.select("listing the relays", &sql).await?.iter().filter_map(with_lock).collect())
 }
 
 pub(crate) async fn last_relay(db: &dyn Database) -> Result<Option<RelayHeartbeat>, StoreError> {

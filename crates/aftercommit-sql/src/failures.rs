@@ -15,6 +15,7 @@ mod leasing;
 mod selection;
 pub(crate) mod storing;
 mod successors;
+mod takeover;
 mod triggers;
 
 use std::collections::HashMap;
@@ -24,8 +25,8 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{
-    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
-    Unfinished,
+    Blockage, FailureStore, KeyId, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals,
+    Trigger, Unfinished,
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ use parking_lot::Mutex;
 use self::keys::{LAST_APPLIED, due_from, has_key, in_scope, key_ids};
 use self::leasing::LeaseHint;
 use crate::executor::{Database, Dialect, Durability, Row};
+use crate::liveness::Liveness;
 use crate::sharing::queries;
 
 /// The failure tables of a store.
@@ -40,11 +42,12 @@ pub(crate) struct FailureTables {
     db: Box<dyn Database>,
     /// By consumer and source.
     hints: Mutex<HashMap<(ConsumerName, String), Arc<LeaseHint>>>,
+    liveness: Liveness,
 }
 
 impl FailureTables {
     pub(crate) fn new(db: Box<dyn Database>) -> Self {
-        Self { db, hints: Mutex::default() }
+        Self { db, hints: Mutex::default(), liveness: Liveness::default() }
     }
 
     fn hint(&self, scope: &Scope) -> Arc<LeaseHint> {
@@ -110,7 +113,12 @@ impl FailureStore for FailureTables {
     }
 
     async fn lease(&self, scope: &Scope, request: &LeaseRequest) -> Result<Leased, StoreError> {
-        leasing::lease(&mut *self.db.executor().await?, scope, request, &self.hint(scope)).await
+        let request = takeover::with_lock(&*self.db, &self.liveness, request).await;
+        leasing::lease(&mut *self.db.executor().await?, scope, &request, &self.hint(scope)).await
+    }
+
+    async fn release_abandoned(&self, scope: &Scope, max_lease: Duration) -> Result<bool, StoreError> {
+        takeover::release_abandoned(&*self.db, &self.liveness, scope, max_lease).await
     }
 
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
@@ -143,6 +151,16 @@ impl FailureStore for FailureTables {
         auto_replays::unfinished(&*self.db, scope, limit).await
     }
 
+    async fn waiting_keys(&self, scope: &Scope, limit: usize) -> Result<Vec<KeyId>, StoreError> {
+        let dialect = self.db.dialect();
+        let sql = format!(
+            "SELECT DISTINCT key_id FROM {{failures}} {} WHERE {} AND state = 'waiting' LIMIT {limit}",
+            dialect.using("by_consumer"),
+            in_scope(dialect, scope)
+        );
+        Ok(key_ids(&self.db.select("listing the keys of waiting messages", &sql).await?))
+    }
+
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
         auto_replays::triggers(&*self.db, scope).await
     }
@@ -163,6 +181,7 @@ impl FailureStore for FailureTables {
         rows: &[PendingReplay],
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError> {
+        let request = &takeover::with_lock(&*self.db, &self.liveness, request).await;
         auto_replays::replay(&*self.db, scope, rows, request).await
     }
 

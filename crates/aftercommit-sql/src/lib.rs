@@ -83,6 +83,8 @@ mod inbox_admin;
 #[cfg(feature = "_database")]
 mod lease;
 #[cfg(feature = "_database")]
+mod liveness;
+#[cfg(feature = "_database")]
 mod migration;
 mod names;
 #[cfg(feature = "_database")]
@@ -97,7 +99,11 @@ mod outbox_poll;
 mod outbox_routes;
 #[cfg(feature = "_database")]
 mod outbox_row;
+#[cfg(feature = "_database")]
+mod outbox_size;
 mod outbox_sql;
+#[cfg(feature = "_database")]
+mod outbox_takeover;
 #[cfg(feature = "pgqueue")]
 pub mod pgqueue;
 #[cfg(feature = "_database")]

@@ -202,7 +202,7 @@ impl<S: WindowStore> Claim<'_, S> {
     }
 
     fn add(&mut self, events: Vec<(Cursor<S::Time>, Claimed)>) {
-        let bytes = events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
+        let bytes = events.iter().map(|(_, event)| event.size).sum();
         self.wanted.limit = self.wanted.limit.saturating_sub(events.len());
         self.wanted.bytes = self.wanted.bytes.saturating_sub(bytes);
         // One window usually fills the claim, and an allocator keeps large blocks for a while.

@@ -11,26 +11,31 @@ use aftercommit_outbox::driver::ClaimRequest;
 use tokio::time::error::Elapsed;
 
 use crate::executor::{Database, Dialect};
+use crate::outbox_takeover::RelayTakeover;
 use crate::scheduler::{self, Scheduler};
 
 /// What may be due.
 struct Due {
     events: bool,
     scheduled: bool,
+    /// Any event, even if it is leased or not selected.
+    any: bool,
 }
 
-const UNKNOWN: Due = Due { events: true, scheduled: true };
+const UNKNOWN: Due = Due { events: true, scheduled: true, any: true };
 
 /// Moves the scheduled events that are due, and returns whether the claim may find anything. `lock` is for [`Scheduler::move_due`].
 pub(crate) async fn prepare_claim(
     db: &dyn Database,
     scheduler: &Scheduler,
+    takeover: &RelayTakeover,
     lock: &str,
     request: &ClaimRequest<'_>,
 ) -> Result<bool, StoreError> {
     let turn = scheduler.take_turn(request);
     let reads_scheduled = turn.is_some() && scheduler.is_usable();
     let due = if request.is_poll { poll(db, request, reads_scheduled).await? } else { UNKNOWN };
+    takeover.set_idle(!due.any);
     let has_moved = match turn.filter(|_| due.scheduled) {
         Some(turn) => scheduler.move_due(turn, db, lock, request).await?,
         None => false,
@@ -57,10 +62,17 @@ async fn poll(
     } else {
         "1".to_owned()
     };
-    match db.select_unguarded("polling the outbox", &format!("SELECT ({events}), ({scheduled})")).await {
-        Ok(rows) => {
-            Ok(rows.first().map_or(UNKNOWN, |row| Due { events: row.is_true(0), scheduled: row.is_true(1) }))
-        }
+    let any = format!(
+        "SELECT 1 FROM {{events}} {} WHERE outcome IS NULL AND next_attempt_at <= {now} ORDER BY next_attempt_at, position LIMIT 1",
+        dialect.using("by_due")
+    );
+    let sql = format!("SELECT ({events}), ({scheduled}), ({any})");
+    match db.select_unguarded("polling the outbox", &sql).await {
+        Ok(rows) => Ok(rows.first().map_or(UNKNOWN, |row| Due {
+            events: row.is_true(0),
+            scheduled: row.is_true(1),
+            any: row.is_true(2),
+        })),
         Err(error) if error.fault() == Fault::Unavailable && !is_timeout(&error) => Err(error),
         // Either table may be locked. The separate statements show which, and have the server's timeouts.
         Err(error) => {

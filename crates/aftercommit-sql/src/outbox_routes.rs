@@ -1,4 +1,4 @@
-//! The checks of required consumers' routes in `outbox_routes`, and the republishing of events.
+//! The checks of required consumers' routes in `outbox_routes`, the republishing of events, and changes of other relays' claims.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -108,17 +108,40 @@ pub(crate) async fn record_verified(
     outbox.write_durably("recording a route's check", &sql).await
 }
 
+/// Returns the claimed events by their token.
+async fn claims(
+    outbox: &dyn OutboxExecutor,
+    call: &'static str,
+) -> Result<BTreeMap<String, Vec<Row>>, StoreError> {
+    let sql = format!(
+        "SELECT event_id, claim_token FROM {{events}} {} WHERE outcome IS NULL AND status = 'processing'",
+        outbox.database().dialect().using("by_due")
+    );
+    let mut claims = BTreeMap::<_, Vec<_>>::new();
+    for row in outbox.database().select(call, &sql).await? {
+        claims.entry(row.string(1)).or_default().push(row);
+    }
+    Ok(claims)
+}
+
+/// Lets the leases expire whose token has this start, and returns the number of their events.
+pub(crate) async fn end_leases(outbox: &dyn OutboxExecutor, prefix: &str) -> Result<usize, StoreError> {
+    const CALL: &str = "taking over the events of a relay that has ended";
+    let dialect = outbox.database().dialect();
+    let set = format!("locked_until = {}", dialect.clock.now);
+    let mut count = 0;
+    for (token, events) in claims(outbox, CALL).await?.iter().filter(|(token, _)| token.starts_with(prefix)) {
+        update(outbox, CALL, events, &set, &format!("claim_token = {}", (dialect.text)(token))).await?;
+        count += events.len();
+    }
+    Ok(count)
+}
+
 pub(crate) async fn revoke_claims(outbox: &dyn OutboxExecutor, grace: Duration) -> Result<(), StoreError> {
     const CALL: &str = "revoking the claims in flight";
     let dialect = outbox.database().dialect();
-    let sql = format!(
-        "SELECT event_id, claim_token FROM {{events}} {} WHERE outcome IS NULL AND status = 'processing'",
-        dialect.using("by_due")
-    );
-    let mut claims = BTreeMap::<_, Vec<_>>::new();
-    for row in outbox.database().select(CALL, &sql).await? {
-        claims.entry(row.string(1)).or_default().push(row);
-    }
+    outbox.wait_for_moves().await?;
+    let claims = claims(outbox, CALL).await?;
     if !claims.is_empty() {
         tokio::time::sleep(grace).await;
     }

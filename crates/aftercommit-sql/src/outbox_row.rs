@@ -52,6 +52,15 @@ impl EventRow for NamedRow<'_> {
     }
 }
 
+/// An event with the columns of [`Sizes`](crate::outbox_size::Sizes), and its position.
+#[cfg(any(feature = "sqlx-mysql", feature = "sqlx-sqlite"))]
+pub(crate) fn measured(row: &impl EventRow, max_payload: usize) -> Result<(i64, Claimed), sqlx::Error> {
+    let (position, mut event) = claimed(row)?;
+    let size = crate::outbox_size::Size::new(row.int("payload_size")?, row.int("metadata_size")?);
+    size.record_in(&mut event, max_payload);
+    Ok((position, event))
+}
+
 /// A claimed event and its position.
 pub(crate) fn claimed(row: &impl EventRow) -> Result<(i64, Claimed), sqlx::Error> {
     let mut message = Message::default();

@@ -13,17 +13,22 @@
 //! # Ok(()) }
 //! ```
 
+mod acks;
 mod broker;
-mod claim;
-mod client;
+pub(crate) mod client;
 mod config;
+mod connections;
 mod error;
 mod handover;
+mod leased;
+mod owned;
 mod publisher;
+mod queue;
 mod readers;
 mod retire;
+pub(crate) mod routing;
 mod schema;
-mod source;
+mod statements;
 mod topology;
 mod wake_ups;
 
@@ -31,4 +36,4 @@ pub use broker::{PgQueue, connect};
 pub use config::Config;
 pub use schema::migration_sql;
 
-const PRODUCT: &str = aftercommit_core::driver::handover::BROKER;
+pub(crate) const PRODUCT: &str = aftercommit_core::driver::handover::BROKER;

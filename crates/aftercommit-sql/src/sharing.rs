@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use self::group::Groups;
 use crate::executor::Row;
+use crate::liveness::SharedLock;
 
 #[derive(Default)]
 pub(crate) struct Sharing {
@@ -29,6 +30,9 @@ pub(crate) struct Sharing {
     /// The polls that found nothing the last time.
     idle_polls: Mutex<HashSet<String>>,
     wake_ups: watch::Sender<()>,
+    pub(crate) liveness: SharedLock,
+    #[cfg(feature = "sqlx-postgres")]
+    pub(crate) listener: crate::dialect::postgres::listener::SharedListener,
     /// Set when the schema is known.
     #[cfg(feature = "sqlx-postgres")]
     pub(crate) notifier: std::sync::OnceLock<crate::dialect::postgres::notifier::PgNotifier>,

@@ -193,7 +193,9 @@ impl Broker for SqlQueue {
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
         // Checks only that the file is readable. The first write happens on publish.
         self.file.read(|conn| Box::pin(async move { table::version(conn).await })).await?;
-        Ok(Box::new(QueuePublisher::new(Arc::new(FileWriter(Arc::clone(&self.file))), self.config.settings)))
+        let settings = self.config.settings;
+        let writer = FileWriter { file: Arc::clone(&self.file), deadline: settings.publish_deadline };
+        Ok(Box::new(QueuePublisher::new(Arc::new(writer), settings)))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::driver::QueueTables;
 use aftercommit_core::{BoxError, Destination};
 use aftercommit_queue::{Claim, Envelope, Lease, MessageWriter, Poll, QueueStorage, Routed, millis};
 use async_trait::async_trait;
@@ -61,6 +62,10 @@ impl QueueStorage for FileQueue {
         self.poll_interval
     }
 
+    fn holder(&self) -> Option<[u8; 8]> {
+        None
+    }
+
     /// Reads before claiming, so that polling an idle queue takes no write lock.
     async fn poll(&self, claim: Claim) -> Poll {
         let status = match self.status().await {
@@ -88,6 +93,10 @@ impl QueueStorage for FileQueue {
         Ok(self.file.write(Release { leases, after: after.map(millis) }).await? == count)
     }
 
+    async fn close(&self, unsettled: Vec<Lease>) -> Result<(), BoxError> {
+        if unsettled.is_empty() { Ok(()) } else { self.release(unsettled, None).await.map(drop) }
+    }
+
     async fn probe_write(&self) -> Result<(), BoxError> {
         Ok(self.file.write(WriteProbe).await?)
     }
@@ -111,19 +120,25 @@ impl QueueStorage for FileQueue {
     }
 }
 
-pub(crate) struct FileWriter(pub(crate) Arc<File>);
+pub(crate) struct FileWriter {
+    pub(crate) file: Arc<File>,
+    pub(crate) deadline: Duration,
+}
 
 #[async_trait]
 impl MessageWriter for FileWriter {
     async fn write(&self, destination: Destination, envelope: Envelope) -> Result<Routed, BoxError> {
+        let Self { file, deadline } = self;
         let Destination { name: exchange, routing_key } = destination;
-        Ok(self.0.write(Publish { exchange, routing_key, envelope }).await?)
+        let writing = file.write(Publish { exchange, routing_key, envelope });
+        let written = tokio::time::timeout(*deadline, writing).await.map_err(|_| {
+            let path = file.path().display();
+            format!("the queue file {path} was not written within {deadline:?}: another process may hold its write lock")
+        })?;
+        Ok(written?)
     }
 
-    fn describe_timeout(&self, deadline: Duration) -> String {
-        let path = self.0.path().display();
-        format!(
-            "the queue file {path} was not written within {deadline:?}: another process may hold its write lock"
-        )
+    fn queue_tables(&self) -> Option<QueueTables> {
+        None
     }
 }

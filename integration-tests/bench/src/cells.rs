@@ -142,6 +142,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Bodies => memory::bodies(target, options).await?,
         Cell::Partitions => memory::partitions(target, options).await?,
         Cell::PgqueueOne => vec![pgqueue::throughput::one(target, options).await?],
+        Cell::PgqueueOrdered => vec![pgqueue::throughput::ordered(target, options).await?],
         Cell::PgqueueSet => vec![pgqueue::throughput::set(target, options).await?],
         Cell::PgqueueLatency => vec![pgqueue::latency::slow_stream(target, options).await?],
         Cell::PgqueueBacklog => vec![pgqueue::backlog::long_against_short(target, options).await?],

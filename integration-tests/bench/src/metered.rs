@@ -89,6 +89,14 @@ impl Publisher for MeteredPublisher {
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         self.inner.check_size(message).await
     }
+
+    fn max_message_size(&self) -> Option<usize> {
+        self.inner.max_message_size()
+    }
+
+    fn queue_tables(&self) -> Option<aftercommit_core::driver::QueueTables> {
+        None
+    }
 }
 
 #[async_trait]

@@ -56,14 +56,21 @@ impl Handler {
 pub(crate) struct PgQueue {
     pub(crate) database: Database,
     subscription: Subscription,
+    /// With any keys, the subscription is ordered by them.
+    keys: u32,
     published: AtomicU32,
 }
 
 impl PgQueue {
     pub(crate) async fn create(target: &Target) -> Result<Self> {
+        Self::with_keys(target, 0).await
+    }
+
+    async fn with_keys(target: &Target, keys: u32) -> Result<Self> {
         let database = Database::create(target).await?;
         let subscription = app::subscription(QUEUE)?.failures_in_database();
-        let queue = Self { database, subscription, published: AtomicU32::new(0) };
+        let subscription = if keys == 0 { subscription } else { subscription.ordered_by_key() };
+        let queue = Self { database, subscription, keys, published: AtomicU32::new(0) };
         queue.connect().await?.declare(&queue.subscription).await?;
         Ok(queue)
     }
@@ -76,7 +83,8 @@ impl PgQueue {
     /// Publishes the next message. They are numbered from 0.
     pub(crate) async fn publish(&self, publisher: &dyn Publisher) -> Result<()> {
         let number = self.published.fetch_add(1, Ordering::Relaxed);
-        let message = payload::message(number);
+        let mut message = payload::message(number);
+        message.key = payload::key(number, self.keys).map(Into::into);
         publisher.publish(Outgoing::new(Destination::new("").with_routing_key(QUEUE), message)).await?;
         Ok(())
     }
@@ -151,8 +159,8 @@ impl PgQueue {
 }
 
 /// The rate of [`PgQueue::fill_and_drain`] in a new database.
-pub(crate) async fn rate_when_new(target: &Target, handler: Handler, messages: u32) -> Result<f64> {
-    let queue = PgQueue::create(target).await?;
+pub(crate) async fn rate_when_new(target: &Target, handler: Handler, messages: u32, keys: u32) -> Result<f64> {
+    let queue = PgQueue::with_keys(target, keys).await?;
     let rate = queue.fill_and_drain(handler, messages).await?;
     queue.database.remove().await?;
     Ok(rate)

@@ -25,8 +25,8 @@ mod triggers;
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::dead_letters::State;
 use aftercommit_inbox::driver::failures::{
-    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
-    Unfinished,
+    Blockage, FailureStore, KeyId, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals,
+    Trigger, Unfinished,
 };
 use async_trait::async_trait;
 
@@ -62,6 +62,11 @@ impl FailureStore for Tables {
 
     async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError> {
         self.0.read("polling stored messages", |db| pending(db, scope)).await
+    }
+
+    /// The model has no locks, as behind a pooler, so every lease has to expire.
+    async fn release_abandoned(&self, _: &Scope, _: std::time::Duration) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {
@@ -105,6 +110,10 @@ impl FailureStore for Tables {
 
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
         auto_replays::unfinished(&self.0, scope, limit).await
+    }
+
+    async fn waiting_keys(&self, scope: &Scope, limit: usize) -> Result<Vec<KeyId>, StoreError> {
+        auto_replays::waiting_keys(&self.0, scope, limit).await
     }
 
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {

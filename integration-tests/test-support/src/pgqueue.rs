@@ -25,8 +25,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The deadline for publishes that get no response.
 const SHORT_DEADLINE: Duration = Duration::from_secs(5);
 
-const END_LEASES: &str =
-    "UPDATE aftercommit_queue_messages SET visible_at = DEFAULT, token = NULL WHERE token IS NOT NULL";
+const END_LEASES: &str = "UPDATE aftercommit_queue_messages SET visible_at = DEFAULT, token = NULL WHERE token IS NOT NULL; \
+    UPDATE aftercommit_queue_queues SET owner = gen_random_uuid(), owned_until = now() WHERE owner IS NOT NULL";
 
 /// Uses the shared server, or a private one for a test that restarts it.
 #[derive(Debug)]

@@ -39,8 +39,7 @@ fn invalid_setting_exits_with_2() {
         (&["--lanes", "0"][..], "--lanes"),
         (&["--poll-every", "0s"], "from 1ms to 365d"),
         (&["--delays", "5m,1s"], "the first delay exceeds the longest"),
-        (&["--publish-timeout", "2m"], "the publish timeout plus 10 s"),
-        (&["--publish-timeout", "5s", "--lease", "14s"], "15"),
+        (&["--lease", "2s"], "lease renewal"),
     ] {
         home.run(&[&words[..5], options].concat()).expect_stderr(2, expected);
     }

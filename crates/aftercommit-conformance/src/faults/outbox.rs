@@ -69,6 +69,7 @@ forward! {
     ) -> Result<(), StoreError>;
     async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError>;
     async fn forward_wake_ups(&self, relay: WakeHandle);
+    async fn release_abandoned(&self) -> Result<usize, StoreError>;
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError>;
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError>;
     async fn backlog(&self) -> Result<Backlog, StoreError>;

@@ -42,6 +42,14 @@ impl Publisher for FaultyPublisher {
         self.inner.check_size(message).await
     }
 
+    fn max_message_size(&self) -> Option<usize> {
+        self.inner.max_message_size()
+    }
+
+    fn queue_tables(&self) -> Option<aftercommit_core::driver::QueueTables> {
+        None
+    }
+
     /// Declines, so that the caller publishes each message and each has its own fault points.
     async fn publish_in_order(&self, _: &[Outgoing]) -> Option<Vec<Result<Receipt, PublishError>>> {
         None

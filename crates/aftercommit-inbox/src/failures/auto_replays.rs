@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::driver::inert;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 use super::other_routes::OtherRoutes;
 use super::poller::MAX_LEASE;
+use super::queued_keys::QueuedKeys;
 use super::{
     FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, RouteWait, Scope, State, Trigger,
     Unfinished,
@@ -40,8 +42,9 @@ pub(crate) struct AutoReplays {
     other_routes: Arc<OtherRoutes>,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
-    /// Where keys do not block, those whose messages were stored behind such a row. Only the lane that has a key adds or removes it.
-    pub(crate) queued_keys: Mutex<BTreeSet<KeyId>>,
+    pub(crate) queued_keys: QueuedKeys,
+    /// Whether a lane has stored a refused message since the last review.
+    has_new_refusal: AtomicBool,
     /// Notified when a lane has stored a row that waits for traffic, or a refused message while the circuit breaker is open.
     pub(crate) stored: Notify,
 }
@@ -81,7 +84,8 @@ impl AutoReplays {
             control: consumer.store.consumer_control(),
             other_routes: Arc::clone(other_routes),
             provisional: Mutex::default(),
-            queued_keys: Mutex::default(),
+            queued_keys: QueuedKeys::default(),
+            has_new_refusal: AtomicBool::new(false),
             stored: Notify::new(),
         }
     }
@@ -149,6 +153,18 @@ impl AutoReplays {
         !self.provisional.lock().is_empty()
     }
 
+    /// Ensures that the next review reads the rows.
+    pub(crate) fn record_refusal(&self) {
+        self.has_new_refusal.store(true, Ordering::Release);
+    }
+
+    /// Whether this instance knows of rows that the source's last count may have missed.
+    pub(super) fn take_expects_rows(&self) -> bool {
+        self.has_new_refusal.swap(false, Ordering::AcqRel)
+            || self.has_provisional()
+            || !self.queued_keys.is_empty()
+    }
+
     /// Reads the triggers. It first sets the rows aside whose route has no running instance, and restores those whose route this
     /// instance has. Cancel safe.
     pub(super) async fn read(&self) -> Result<Triggered, StoreError> {
@@ -173,6 +189,9 @@ impl AutoReplays {
                 }
                 Trigger::Route(route) => self.set_aside_if_withdrawn(route).await?,
             }
+        }
+        if !self.scope.blocks_keys {
+            self.queued_keys.refresh(&*self.store, &self.scope).await?;
         }
         let rows =
             triggered.provisional.iter().map(|Provisional { row, .. }| (row.id, (row.key_id, row.state)));

@@ -21,11 +21,15 @@ use crate::settings::Sizes;
 /// The longest time for which finished keys are collected while the lanes have enough rows.
 const MAX_LINGER: Duration = Duration::from_millis(100);
 
-/// How long a killed instance delays its keys. An early takeover repeats no effect, so this can be shorter than a message's lease.
+/// How long a frozen instance delays its keys. An early takeover repeats no effect, so this can be shorter than a message's lease.
 pub(crate) const MAX_LEASE: Duration = Duration::from_secs(10);
 
-/// The minimum interval of the search for closed gaps, as a multiple of its duration, which grows with the number of gaps.
-const EARLY_IDLE_FACTOR: u32 = 10;
+/// The minimum interval of the searches for closed gaps and for ended instances, as a multiple of their duration, which grows with the
+/// number of keys.
+const SEARCH_IDLE_FACTOR: u32 = 10;
+
+/// The minimum interval of the search for ended instances. It is below [`MAX_INTERVAL`], so that no regular poll skips it.
+const TAKEOVER_INTERVAL: Duration = Duration::from_millis(400);
 
 /// How often a subscription with failures at the broker checks for its first row.
 const INACTIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,6 +50,7 @@ pub(crate) struct Poller {
     renew_at: Instant,
     early_interval: Duration,
     early_not_before: Instant,
+    takeover_not_before: Instant,
 }
 
 impl Poller {
@@ -69,6 +74,7 @@ impl Poller {
             renew_at: Instant::now(),
             early_interval: MIN_INTERVAL,
             early_not_before: Instant::now(),
+            takeover_not_before: Instant::now(),
         }
     }
 
@@ -162,7 +168,10 @@ impl Poller {
         let storage = Arc::clone(&self.storage);
         let pending = self.pending().await?;
         let is_woken = pending.has_early && self.wake_early().await?;
-        let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
+        // A leased key is due when its lease ends.
+        let may_have_leases = !is_stopping && pending.next_due.is_some_and(|due| due <= MAX_LEASE);
+        let is_released = may_have_leases && self.release_abandoned().await;
+        let is_due = is_woken || is_released || pending.next_due.is_some_and(|due| due.is_zero());
         self.window.record(self.loaded.settled.swap(0, Ordering::AcqRel));
         // An automatic replay follows the release of the finished keys, and gets the room before a backlog does.
         let has_replay = !is_stopping && storage.schedule.replay.lock().is_some();
@@ -232,13 +241,29 @@ impl Poller {
         let mut is_woken = false;
         if began >= self.early_not_before {
             is_woken = store.wake_early(scope).await?;
-            self.early_not_before = began + (began.elapsed() * EARLY_IDLE_FACTOR).min(MAX_LEASE);
+            self.early_not_before = began + (began.elapsed() * SEARCH_IDLE_FACTOR).min(MAX_LEASE);
             let is_active = schedule.has_new_gap.swap(false, Ordering::AcqRel) || is_woken;
             self.early_interval =
                 if is_active { MIN_INTERVAL } else { (self.early_interval * 2).min(MAX_INTERVAL) };
         }
         schedule.poll_within(self.early_interval.max(self.early_not_before - Instant::now()));
         Ok(is_woken)
+    }
+
+    /// Returns whether keys of an instance that has ended are due now.
+    async fn release_abandoned(&mut self) -> bool {
+        let began = Instant::now();
+        if began < self.takeover_not_before {
+            return false;
+        }
+        let released = self.storage.store.release_abandoned(&self.storage.scope, MAX_LEASE).await;
+        self.takeover_not_before =
+            began + (began.elapsed() * SEARCH_IDLE_FACTOR).clamp(TAKEOVER_INTERVAL, MAX_LEASE);
+        // The other calls report an unavailable database, and the leases expire in any case.
+        released.unwrap_or_else(|error| {
+            tracing::debug!(error = %inert(chain(&error)), "failed to look for instances that have ended");
+            false
+        })
     }
 
     fn room(&self) -> Limits {

@@ -47,7 +47,8 @@ pub(crate) async fn review(context: Arc<Context>) {
     let mut previous_search_time = Duration::ZERO;
     while !context.stop.is_cancelled() {
         let mut search_time = Duration::ZERO;
-        let has_no_rows = context.health.status().has_no_stored_rows && !auto_replays.has_provisional();
+        let expects_rows = auto_replays.take_expects_rows();
+        let has_no_rows = !expects_rows && context.health.status().has_no_stored_rows;
         let result = if has_no_rows { Ok(()) } else { review.run_triggered(&mut search_time).await };
         match result {
             Ok(()) => has_warned = false,
@@ -81,8 +82,16 @@ impl Review<'_> {
         let began = Instant::now();
         let triggered = self.auto_replays.read().await?;
         *search_time = began.elapsed();
-        self.run_refused(triggered.refused).await?;
-        self.run_provisional(triggered.provisional).await?;
+        if !triggered.refused.is_empty() {
+            // They stay until a success or a series decides.
+            self.auto_replays.record_refusal();
+        }
+        if !triggered.refused.is_empty() || !triggered.provisional.is_empty() {
+            let own_success = self.context.dispatch.lock().last_success();
+            let success = self.auto_replays.last_success(own_success).await;
+            self.run_refused(triggered.refused, success).await?;
+            self.run_provisional(triggered.provisional, success).await?;
+        }
         self.run_routed(&triggered.routes).await?;
         self.check_keys(&triggered.other_routes).await
     }
@@ -101,12 +110,14 @@ impl Review<'_> {
         Ok(())
     }
 
-    async fn run_refused(&self, mut refused: Vec<Provisional>) -> Result<(), StoreError> {
+    async fn run_refused(
+        &self,
+        mut refused: Vec<Provisional>,
+        success: Option<Instant>,
+    ) -> Result<(), StoreError> {
         if refused.is_empty() {
             return Ok(());
         }
-        let own_success = self.context.dispatch.lock().last_success();
-        let success = self.auto_replays.last_success(own_success).await;
         let threshold = self.context.settings.breaker.threshold as usize;
         refused.extend(self.auto_replays.read_unconfirmed(Trigger::Repair, threshold).await?);
         let decision = refusals::decide(refused, success, threshold);
@@ -122,12 +133,14 @@ impl Review<'_> {
         Ok(())
     }
 
-    async fn run_provisional(&self, provisional: Vec<Provisional>) -> Result<(), StoreError> {
+    async fn run_provisional(
+        &self,
+        provisional: Vec<Provisional>,
+        success: Option<Instant>,
+    ) -> Result<(), StoreError> {
         if provisional.is_empty() {
             return Ok(());
         }
-        let own_success = self.context.dispatch.lock().last_success();
-        let success = self.auto_replays.last_success(own_success).await;
         let mut rows = Vec::new();
         for Provisional { mut row, failed_at } in provisional {
             row.follows_success = success > failed_at;

@@ -93,6 +93,10 @@ pub trait FailureStore: Send + Sync {
     /// [`StoreError`]: it may or may not have committed, and can be repeated.
     async fn lease(&self, scope: &Scope, request: &LeaseRequest) -> Result<Leased, StoreError>;
 
+    /// Ends the leases of instances whose process is known to have ended. Returns whether there were any. No lease lasts longer than
+    /// `max_lease`.
+    async fn release_abandoned(&self, scope: &Scope, max_lease: Duration) -> Result<bool, StoreError>;
+
     /// Counts a consumer's rows, of all its sources.
     ///
     /// # Errors
@@ -107,6 +111,9 @@ pub trait FailureStore: Send + Sync {
 
     /// Returns any `limit` of the source's unfinished rows.
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
+
+    /// Returns any `limit` of the source's keys that have a row in [`State::Waiting`].
+    async fn waiting_keys(&self, scope: &Scope, limit: usize) -> Result<Vec<KeyId>, StoreError>;
 
     /// Returns each distinct trigger of the source's rows.
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;

@@ -54,19 +54,18 @@ impl Lane {
     ) {
         let Some(auto_replays) = &storage.auto_replays else { return };
         let mut waiting = auto_replays.provisional_keys();
-        if waiting.is_empty() && auto_replays.queued_keys.lock().is_empty() {
+        if waiting.is_empty() && auto_replays.queued_keys.is_empty() {
             return;
         }
         let key_id = |delivery: &Delivery| key_of(delivery).map(|key| storage.scope.key_id(key));
         let new_keys = BTreeSet::from_iter(deliveries.iter().filter(|it| is_new(it)).filter_map(key_id));
         waiting.extend(self.still_queued(storage, auto_replays, &new_keys).await);
-        let is_behind = |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| waiting.contains(&id));
-        let behind = Vec::from_iter(deliveries.extract_if(.., is_behind));
-        if behind.is_empty() {
+        if waiting.is_disjoint(&new_keys) {
             return;
         }
+        let is_behind = |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| waiting.contains(&id));
+        let behind = Vec::from_iter(deliveries.extract_if(.., is_behind));
         let keys = BTreeSet::from_iter(behind.iter().filter_map(key_id));
-        auto_replays.queued_keys.lock().extend(&keys);
         let settings = &self.context.settings;
         let records = Vec::from_iter(behind.iter().map(|it| unhandled_record(&storage.scope, it, settings)));
         self.connection.release_for_call().await;
@@ -74,7 +73,10 @@ impl Lane {
             auto_replays.run_first(&keys).await?;
             storage.store.enqueue(&storage.scope, &records).await
         };
-        if let Err(error) = stored.await {
+        let stored = stored.await;
+        // After an error they may be stored too.
+        auto_replays.queued_keys.add(keys);
+        if let Err(error) = stored {
             // The poller's health reports an unavailable database.
             tracing::debug!(error = %inert(chain(&error)), "failed to store messages behind a retry of their key");
             return self.hold_keys(behind, deliveries);
@@ -91,7 +93,7 @@ impl Lane {
         auto_replays: &AutoReplays,
         keys: &BTreeSet<KeyId>,
     ) -> Vec<KeyId> {
-        let queued = Vec::from_iter(auto_replays.queued_keys.lock().intersection(keys).copied());
+        let queued = auto_replays.queued_keys.among(keys);
         if queued.is_empty() {
             return queued;
         }
@@ -100,7 +102,7 @@ impl Lane {
             Box::pin(async { session.failures().blocked(scope, keys).await })
         });
         let Some(with_rows) = with_rows.await else { return queued };
-        auto_replays.queued_keys.lock().retain(|key| with_rows.contains(key) || !queued.contains(key));
+        auto_replays.queued_keys.remove(queued.iter().filter(|key| !with_rows.contains(key)));
         with_rows
     }
 

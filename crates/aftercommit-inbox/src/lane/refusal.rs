@@ -34,7 +34,7 @@ impl Lane {
     /// Follows the commit of its row. Ensures that the next review reads it, and starts that at once if there may be a series.
     pub(super) fn announce_refusal(&self) {
         let Some(auto_replays) = self.context.auto_replays() else { return };
-        self.context.health.status().has_no_stored_rows = false;
+        auto_replays.record_refusal();
         if self.context.dispatch.lock().is_breaker_open() {
             auto_replays.stored.notify_one();
         }

@@ -61,6 +61,14 @@ impl Publisher for LabPublisher {
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         self.inner.check_size(message).await
     }
+
+    fn max_message_size(&self) -> Option<usize> {
+        self.inner.max_message_size()
+    }
+
+    fn queue_tables(&self) -> Option<aftercommit::core::driver::QueueTables> {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -55,13 +55,16 @@ impl InFlightBatch {
         let runs = runs(&self.events, &self.settings.orders);
         let mut progress = Progress::new(permit.is_isolated(), self.store.stop.clone());
         progress.is_retry = self.kind == LaneKind::Retry;
+        let mut renewal = Renewal::of(&self.lease);
+        // A slow claim may have used up the lease.
+        renewal.renew(&self.store, &self.token, || self.unresolved(&[])).await;
         let done = CancellationToken::new();
         let sending = async {
             let _done = done.clone().drop_guard();
             let publish = |run| self.sender.publish_run(run, &self.events, &self.lease, &progress);
             join_all(runs.iter().map(publish)).await;
         };
-        join(sending, self.record_until_done(&runs, &progress, &done, permit, resume)).await;
+        join(sending, self.record_until_done(&runs, &progress, &done, renewal, permit, resume)).await;
     }
 
     async fn record_until_done(
@@ -69,6 +72,7 @@ impl InFlightBatch {
         runs: &[Run],
         progress: &Progress,
         done: &CancellationToken,
+        mut renewal: Renewal<'_>,
         permit: SendPermit,
         resume: oneshot::Sender<Resumed>,
     ) {
@@ -76,7 +80,6 @@ impl InFlightBatch {
         let is_isolated = progress.is_isolated;
         let mut waiting = Some((permit, resume));
         let mut known: Vec<PublishOutcome> = Vec::with_capacity(self.events.len());
-        let mut renewal = Renewal::of(&self.lease);
         loop {
             let is_done = done.run_until_cancelled(tokio::time::sleep(RECORD_INTERVAL)).await.is_none();
             let fresh = progress.take();

@@ -14,7 +14,7 @@ pub struct Failed {
     pub destination: Destination,
     /// The number of failed attempts.
     pub attempts: u32,
-    /// The last error; may be long.
+    /// The last error, or the start of a long one.
     pub error: String,
 }
 

@@ -22,10 +22,10 @@ impl Lease {
         Self { started: Instant::now(), duration, renewed: AtomicU64::new(0) }
     }
 
-    /// Whether the lease lasts at least `time` longer. This also detects that the process was paused.
-    pub(crate) fn covers(&self, time: Duration) -> bool {
+    /// This also detects that the process was paused.
+    pub(crate) fn has_expired(&self) -> bool {
         let renewed = Duration::from_millis(self.renewed.load(Ordering::Relaxed));
-        self.started.elapsed() + time <= renewed + self.duration
+        self.started.elapsed() > renewed + self.duration
     }
 
     /// Records a renewal that was requested `age` after the start.
@@ -77,10 +77,11 @@ mod tests {
     async fn lease_also_expires_by_the_local_clock() {
         let second = Duration::from_secs(1);
         let lease = Lease::begin(60 * second);
-        assert!(lease.covers(60 * second) && !lease.covers(61 * second));
-        tokio::time::advance(50 * second).await;
-        assert!(lease.covers(10 * second) && !lease.covers(11 * second));
-        lease.renewed.store(30_000, Ordering::Relaxed);
-        assert!(lease.covers(40 * second) && !lease.covers(41 * second));
+        tokio::time::advance(60 * second).await;
+        assert!(!lease.has_expired());
+        tokio::time::advance(second).await;
+        assert!(lease.has_expired());
+        lease.renewed_at(30 * second);
+        assert!(!lease.has_expired());
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::PublishError;
 use aftercommit_core::driver::backoff::delay;
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::driver::{chain, inert};
 
 use crate::lane::batch::InFlightBatch;
@@ -103,7 +104,8 @@ fn classify(event: &Claimed, error: &PublishError, is_isolated: bool, settings: 
         PublishError::Unroutable { .. } => format!("{error}; {}", unroutable::ADVICE),
         _ => chain(error),
     };
-    Unsent::new(&event.id, verdict, text)
+    // A broker's reason may quote a whole value.
+    Unsent::new(&event.id, verdict, readable(&text, MAX_ERROR))
 }
 
 #[cfg(test)]

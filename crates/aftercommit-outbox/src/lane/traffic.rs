@@ -1,6 +1,7 @@
 //! Adapts the poll interval to the traffic.
 //!
-//! Only the lane that has claimed the latest new event polls quickly, so more lanes do not mean more polls.
+//! Only the lane that has claimed the latest new event polls quickly, and the lanes share each slower poll. So more lanes do not mean more
+//! polls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub(crate) struct Traffic {
     /// When any lane last finished a batch with a new event.
     latest: Arc<Mutex<Option<Instant>>>,
     own: Option<Instant>,
+    /// When any lane last ended its wait in order to poll.
+    polled_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Traffic {
@@ -38,6 +41,24 @@ impl Traffic {
     pub(crate) fn record(&mut self) {
         self.own = Some(Instant::now());
         *self.latest.lock() = self.own;
+    }
+
+    /// Waits until no lane has polled for `interval`, and records this lane's poll. Cancel safe.
+    pub(crate) async fn wait_for_poll(&self, interval: Duration) {
+        while let Some(due) = self.try_poll(interval) {
+            tokio::time::sleep_until(due).await;
+        }
+    }
+
+    /// Returns when to try again, if a lane has polled within `interval`.
+    fn try_poll(&self, interval: Duration) -> Option<Instant> {
+        let now = Instant::now();
+        let mut polled_at = self.polled_at.lock();
+        let due = polled_at.map(|at| at + interval).filter(|due| *due > now);
+        if due.is_none() {
+            *polled_at = Some(now);
+        }
+        due
     }
 
     /// Returns the time until the next poll, or `None` if this lane need not poll quickly.

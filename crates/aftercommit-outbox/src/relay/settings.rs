@@ -41,7 +41,7 @@ impl Default for Settings {
             lanes: 2,
             batch: 2000,
             in_flight: 200,
-            lease: Duration::from_secs(60),
+            lease: Duration::from_secs(10),
             publish_timeout: Duration::from_secs(30),
             attempts: 20,
             first_delay: Duration::from_secs(1),
@@ -60,8 +60,8 @@ impl Default for Settings {
     }
 }
 
-/// The part of a lease that is reserved for recording results.
-const RECORDING_MARGIN: Duration = Duration::from_secs(10);
+/// A batch renews its lease after a third of it, and checks that only twice a second.
+const MIN_LEASE: Duration = Duration::from_secs(3);
 
 impl Settings {
     pub(crate) fn limit_to(&mut self, destinations: DestinationLimit) {
@@ -97,13 +97,12 @@ impl Settings {
         if self.destinations == DestinationLimit::Only(Vec::new()) {
             return Err(ConfigError::Empty { what: "only_destinations" });
         }
-        let least = self.publish_timeout.saturating_add(RECORDING_MARGIN);
-        if self.lease < least {
+        if self.lease < MIN_LEASE {
             return Err(ConfigError::TooSmall {
                 what: "the lease in seconds",
                 found: seconds(self.lease),
-                least: seconds(least),
-                because: "the publish timeout plus 10 s to record the result",
+                least: seconds(MIN_LEASE),
+                because: "lease renewal",
             });
         }
         Ok(())
@@ -119,12 +118,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_covers_publish_and_completion() {
+    fn lease_may_be_shorter_than_the_publish_timeout_but_must_allow_a_renewal() {
         Settings::default().check().unwrap();
-        let seconds = Duration::from_secs;
-        let settings = Settings { lease: seconds(39), publish_timeout: seconds(30), ..Settings::default() };
-        assert!(matches!(settings.check(), Err(ConfigError::TooSmall { found: 39, least: 40, .. })));
-        Settings { lease: seconds(40), ..settings }.check().unwrap();
+        let with_lease = |seconds| Settings { lease: Duration::from_secs(seconds), ..Settings::default() };
+        assert!(matches!(with_lease(2).check(), Err(ConfigError::TooSmall { found: 2, least: 3, .. })));
+        with_lease(3).check().unwrap();
     }
 
     #[test]

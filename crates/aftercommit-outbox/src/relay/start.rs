@@ -26,7 +26,9 @@ use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
 use crate::relay::running::{Running, WakeHandle};
 use crate::relay::settings::Settings;
+use crate::relay::takeover::Takeover;
 use crate::sender::Sender;
+use crate::store::Token;
 use crate::store::erased::AnyOutbox;
 
 /// The first claims are small, because the broker's speed is not known yet.
@@ -66,6 +68,7 @@ pub(super) fn spawn(
         let cannot_claim = Arc::default();
         let store = RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease, cannot_claim };
         let relay = uuid::Uuid::new_v4().simple();
+        let id = format!("{}:{relay}", process_name());
         let settings = Arc::new(settings);
         let rescan = RescanSignal::default();
         let refusals = Arc::new(Notify::new());
@@ -93,8 +96,7 @@ pub(super) fn spawn(
             store: store.clone(),
             sender: Arc::clone(&sender),
             settings: Arc::clone(&settings),
-            // A claim stores it in every row, and a row that outgrows its page needs new index entries.
-            name: format!("{:.12}/{index}", relay.to_string()),
+            name: format!("{}{index}", Token::prefix_of(&id)),
             gates: gates.clone(),
             claims: 0,
             scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },
@@ -128,12 +130,14 @@ pub(super) fn spawn(
                 .run(),
         );
         tasks.spawn(forward_wake_ups(store.clone(), WakeHandle(Arc::clone(&wake))));
+        let lanes = [Arc::clone(&wake), Arc::clone(&refusals)];
+        tasks.spawn(Takeover { store: store.clone(), rescan: rescan.clone(), lanes }.run());
         let every = settings.check_every;
         let retention = settings.retention;
         let reported = Arc::new(signals.clone().into());
         let heartbeats = Heartbeats {
             store: Arc::clone(&store.inner),
-            id: format!("{}:{relay}", process_name()),
+            id,
             target,
             signals: Arc::clone(&reported),
             pruning,

@@ -40,6 +40,22 @@ pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     runs
 }
 
+/// Sorts a batch that is in insertion order, so that each aggregate's events have their publish order. The aggregates stay interleaved.
+///
+/// Returns each event's index, and a number that it shares with the events that must not be published without it.
+#[must_use]
+pub fn in_publish_order(events: &[Claimed], orders: &Orders) -> Vec<(usize, usize)> {
+    let mut sorted = vec![(0, 0); events.len()];
+    for (number, run) in runs(events, orders).into_iter().enumerate() {
+        let mut places = run.events.clone();
+        places.sort_unstable();
+        for (place, index) in places.into_iter().zip(run.events) {
+            sorted[place] = (index, number);
+        }
+    }
+    sorted
+}
+
 #[cfg(test)]
 mod tests {
     use aftercommit_core::{Destination, Message};
@@ -53,6 +69,12 @@ mod tests {
             Claimed::new(format!("{aggregate}{sequence}"), Destination::new(destination), message);
         event.sequence = Some(sequence).filter(|sequence| *sequence > 0);
         event
+    }
+
+    #[test]
+    fn publish_order_sorts_each_aggregate_and_keeps_them_interleaved() {
+        let events = [event("orders", "K", 2), event("orders", "L", 1), event("orders", "K", 1)];
+        assert_eq!(in_publish_order(&events, &Orders::default()), [(2, 0), (1, 1), (0, 0)]);
     }
 
     #[test]

@@ -13,11 +13,11 @@ use crate::lane::lease::Lease;
 use crate::sender::Sender;
 use crate::sender::ordering::Run;
 use crate::sender::outcome::{Progress, PublishOutcome};
-use crate::store::Claimed;
+use crate::store::{Claimed, MAX_METADATA};
 
 impl Sender {
     /// Publishes a run and pushes each outcome to `progress`. An event is not sent if an earlier one blocks it or the
-    /// lease does not cover another publish.
+    /// lease has expired.
     pub(crate) async fn publish_run(
         &self,
         run: &Run,
@@ -84,10 +84,13 @@ impl Sender {
         // The event was claimed along with its aggregate, or the destination stalled after the claim.
         let is_stalled = !self.is_for_stalled && self.stalled.contains(&event.destination);
         let must_isolate = !progress.is_isolated && self.isolation.lock().remaining > 0;
-        let is_late = progress.stop.is_cancelled() || !lease.covers(self.publish_timeout);
+        let is_late = progress.stop.is_cancelled() || lease.has_expired();
         if is_aborted.load(Ordering::Relaxed) || is_stalled || must_isolate || is_late {
             is_aborted.store(true, Ordering::Relaxed);
             return (None, false);
+        }
+        if event.is_oversized {
+            return (Some(Err(self.too_large(event))), false);
         }
         // The deadline gets a timer only once the publish is slow, which saves one for each event.
         let deadline = Instant::now() + self.publish_timeout;
@@ -124,6 +127,17 @@ impl Sender {
             }),
         };
         (Some(result), is_slow)
+    }
+
+    fn too_large(&self, event: &Claimed) -> PublishError {
+        let of_broker = self.publisher.max_message_size();
+        let of_broker = of_broker.map(|max| format!("the broker accepts a message of {max} bytes, and "));
+        let reason = format!(
+            "the event has {} bytes; {}the relay accepts {MAX_METADATA} bytes besides the payload",
+            event.size,
+            of_broker.unwrap_or_default()
+        );
+        PublishError::TooLarge { destination: event.destination.clone(), reason }
     }
 
     fn outgoing(&self, event: &Claimed) -> Outgoing {

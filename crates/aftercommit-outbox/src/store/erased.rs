@@ -8,6 +8,7 @@ use aftercommit_core::{BoxFuture, StoreError, Subscription, erased_trait};
 use time::OffsetDateTime;
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
+use crate::moves::{MoveTarget, Moved};
 use crate::relay::running::WakeHandle;
 use crate::routes::{RecordedConsumer, RouteRecord};
 
@@ -23,6 +24,8 @@ erased_trait! {
         fn check(self: &Self) -> Call<'_, ()>;
         fn claim<'a>(self: &'a Self, token: &'a Token, lease: Duration, wanted: &'a ClaimRequest<'a>)
             -> Call<'a, Vec<Claimed>>;
+        fn move_to_queues<'a>(self: &'a Self, target: &'a MoveTarget, wanted: &'a ClaimRequest<'a>) -> Call<'a, Option<Moved>>;
+        fn release_abandoned(self: &Self) -> Call<'_, usize>;
         fn renew<'a>(self: &'a Self, token: &'a Token, ids: &'a [&'a str], lease: Duration) -> Call<'a, usize>;
         fn complete<'a>(self: &'a Self, token: &'a Token, ids: &'a [&'a str]) -> Call<'a, usize>;
         fn put_back<'a>(self: &'a Self, token: &'a Token, events: &'a [Unsent]) -> Call<'a, usize>;

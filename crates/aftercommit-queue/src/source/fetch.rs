@@ -16,6 +16,8 @@ pub enum Mode {
     Competing,
     /// One source at a time has leases, and it loses them all together.
     Ordered,
+    /// Like `Ordered`, but the storage has one lease for the whole queue, which it renews in its [checks](QueueStorage::check).
+    Owned,
     /// One scan at a time has leases.
     DeadLetters,
 }
@@ -35,7 +37,8 @@ pub(super) struct Fetch {
 
 impl Fetch {
     pub(super) fn new(storage: Arc<dyn QueueStorage>, visibility: Duration, mode: Mode) -> Self {
-        let reader = (mode != Mode::Competing).then(|| Uuid::new_v4().as_u64_pair().0.to_be_bytes());
+        let takes_turns = matches!(mode, Mode::Ordered | Mode::DeadLetters);
+        let reader = takes_turns.then(|| Uuid::new_v4().as_u64_pair().0.to_be_bytes());
         Self { storage, visibility, reader, mode, leasing: Mutex::new(()) }
     }
 
@@ -45,16 +48,20 @@ impl Fetch {
         limit: usize,
         bytes: Option<usize>,
     ) -> Fetched {
-        let is_ordered = self.mode == Mode::Ordered;
-        let _leasing = if is_ordered { Some(self.leasing.lock().await) } else { None };
+        let _leasing = if self.mode == Mode::Ordered { Some(self.leasing.lock().await) } else { None };
+        let is_ordered = matches!(self.mode, Mode::Ordered | Mode::Owned);
         let held = is_ordered.then(|| leases.to_renew().iter().map(|lease| lease.position).collect());
         let mut token = Uuid::new_v4().into_bytes();
-        if let Some(reader) = &self.reader {
-            token[..reader.len()].copy_from_slice(reader);
+        if let Some(start) = self.storage.holder().or(self.reader) {
+            token[..start.len()].copy_from_slice(&start);
         }
         let claim = Claim { token, reader: self.reader, held, limit, bytes, visibility: self.visibility };
         match self.storage.poll(claim).await {
             Poll::Claimed(claimed) => Fetched::Claimed(leases.put(token, claimed)),
+            Poll::Lost => {
+                leases.lose(leases.all());
+                Fetched::Lost
+            }
             Poll::Missing => Fetched::Missing,
             Poll::NotRead(error) => Fetched::NotRead(error),
             Poll::NotClaimed(error) => Fetched::NotClaimed(error),

@@ -35,6 +35,7 @@ impl SourceHealth {
         match fetched {
             Fetched::Claimed(held) if held.is_empty() => self.read(&Ok(true)),
             Fetched::Claimed(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
+            Fetched::Lost => {}
             Fetched::Missing => self.read(&Ok(false)),
             Fetched::NotRead(error) => self.update(|state| state.reading = Some(chain(&**error))),
             Fetched::NotClaimed(error) => self.update(|state| state.writing = Some(chain(&**error))),

@@ -16,7 +16,7 @@ use crate::topology::{is_own_topic, type_name};
 /// The proxy's default limit is 64 bytes, exclusive.
 const MAX_GROUP: usize = 63;
 /// Above this, the proxy resets the call instead of reporting the size.
-const MAX_BODY: usize = 128 << 20;
+pub(crate) const MAX_BODY: usize = 128 << 20;
 
 /// Why a topic can never accept a message.
 #[derive(Debug, PartialEq, Eq)]

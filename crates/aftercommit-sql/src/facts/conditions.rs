@@ -1,5 +1,5 @@
 //! The stored form of conditions: a JSON object with each kind's `reason`, and `since` in seconds since 1970. A relay
-//! adds the members `number` and `target`, and a consumer's instance adds `wiring`.
+//! adds the members `number`, `lock` and `target`, and a consumer's instance adds `wiring`.
 
 use aftercommit_core::BrokerIdentity;
 use aftercommit_core::driver::facts::{Condition, ConditionKind, RelayHeartbeat};
@@ -7,6 +7,8 @@ use aftercommit_core::driver::target::{DestinationLimit, RelayTarget};
 use aftercommit_inbox::driver::control::{Instance, InstanceState};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
+
+use crate::liveness::LockId;
 
 pub(crate) fn encode_instance(instance: &Instance) -> String {
     let mut all = to_json(&instance.conditions);
@@ -41,9 +43,10 @@ fn decode(all: &Value) -> Vec<Condition> {
     ConditionKind::ALL.iter().filter_map(condition).collect()
 }
 
-pub(super) fn encode_relay(heartbeat: &RelayHeartbeat) -> String {
+pub(super) fn encode_relay(heartbeat: &RelayHeartbeat, lock: Option<LockId>) -> String {
     let mut all = to_json(&heartbeat.conditions);
     all["number"] = heartbeat.number.into();
+    all["lock"] = lock.map(|lock| lock.to_string()).into();
     if let Some(RelayTarget { broker, topic_prefix, destinations, .. }) = &heartbeat.target {
         all["target"] = json!({
             "broker": broker.kind, "broker_names": broker.names, "topic_prefix": topic_prefix,
@@ -61,6 +64,10 @@ pub(super) fn decode_relay(id: String, text: &str) -> RelayHeartbeat {
     heartbeat.number = all["number"].as_u64().unwrap_or_default();
     heartbeat.target = decode_target(&all["target"]);
     heartbeat
+}
+
+pub(super) fn decode_lock(text: &str) -> Option<LockId> {
+    LockId::parse(serde_json::from_str::<Value>(text).ok()?["lock"].as_str()?)
 }
 
 fn decode_target(target: &Value) -> Option<RelayTarget> {

@@ -16,7 +16,7 @@ use super::keys::{
     key_ids, reschedule,
 };
 use super::selection::{self, Candidate, Head, Rule};
-use super::{changed_keys, envelope, storing};
+use super::{changed_keys, envelope, storing, takeover};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
 use crate::scan_hint::ScanHint;
 
@@ -109,7 +109,7 @@ async fn acquire_and_commit(
 /// Returns the keys that the instance still owned.
 fn release_and_renew(dialect: &Dialect, scope: &Scope, request: &LeaseRequest) -> String {
     let LeaseRequest { keep, release, handled, .. } = request;
-    let is_owned = format!("owner = {}", (dialect.text)(&request.owner));
+    let is_owned = takeover::is_owned_by(dialect, &request.owner);
     let all = has_key(keep.iter().chain(release));
     let mut sql = vec![format!(
         "SELECT key_id FROM {{failure_keys}} {} WHERE {all} AND {is_owned} ORDER BY key_id {}",

@@ -10,17 +10,19 @@ use aftercommit_core::{
     SourceState, StoreError, Subscription,
 };
 use aftercommit_queue::topology::{findings, missing};
-use aftercommit_queue::{Mode, QueuePublisher, QueueSource, Settings};
+use aftercommit_queue::{Mode, PREFETCH, QueuePublisher, QueueSource, QueueStorage, Settings};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
 use super::client::Client;
 use super::handover::{CLOSED, REOPEN, Registration};
+use super::leased::LeasedQueue;
+use super::owned::OwnedQueue;
 use super::publisher::BatchWriter;
-use super::readers::Readers;
+use super::queue::Queue;
 use super::schema::State;
-use super::source::TableQueue;
 use super::{Config, PRODUCT, error, handover, readers, retire, schema, topology};
+use crate::liveness::LockId;
 
 /// A [`Broker`] in PostgreSQL. Clones share their connections.
 #[derive(Clone)]
@@ -33,7 +35,6 @@ struct Shared {
     /// Known once the tables have been read.
     id: Mutex<Option<String>>,
     writer: tokio::sync::Mutex<Weak<BatchWriter>>,
-    readers: Readers,
     /// Counting a long queue is slow, so counts take turns and leave the other connections to the leases.
     counting: tokio::sync::Mutex<()>,
 }
@@ -70,7 +71,6 @@ impl PgQueue {
                 settings: config.settings,
                 id: Mutex::default(),
                 writer: tokio::sync::Mutex::default(),
-                readers: Readers::default(),
                 counting: tokio::sync::Mutex::default(),
             }));
             queue.state().await?;
@@ -78,7 +78,7 @@ impl PgQueue {
         })
     }
 
-    /// Creates the broker's tables, and returns whether any were missing. Several processes may call it at once.
+    /// Creates or upgrades the broker's tables, and returns whether it had to. Several processes may call it at once.
     ///
     /// # Errors
     /// As [`connect`], and [`BrokerError::Denied`] if the role may not create them. A failed migration changes nothing.
@@ -86,7 +86,7 @@ impl PgQueue {
     /// # Cancel safety
     /// A dropped future has created all the tables or none.
     pub async fn migrate(&self) -> Result<bool, BrokerError> {
-        if self.state().await?.is_some() {
+        if self.is_migrated().await? {
             return Ok(false);
         }
         self.checked(schema::migrate(self.client()).await)?;
@@ -115,6 +115,10 @@ impl PgQueue {
         let state = self.checked_at_startup(state).await?;
         *self.0.id.lock() = state.as_ref().map(|state| state.id.clone());
         Ok(state)
+    }
+
+    async fn is_migrated(&self) -> Result<bool, BrokerError> {
+        Ok(self.state().await?.is_some_and(|state| state.is_current))
     }
 
     fn refusal(&self, reason: String) -> BrokerError {
@@ -151,9 +155,9 @@ impl Broker for PgQueue {
     async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         if subscription.migrates_broker {
             self.migrate().await?;
-        } else if self.state().await?.is_none() {
-            let reason = "the broker's tables do not exist, and migrating is disabled; run `aftercommit migrate --broker URL`, or the \
-                script of `aftercommit migrate --print pgqueue`";
+        } else if !self.is_migrated().await? {
+            let reason = "the broker's tables are missing or from an earlier release, and migrating is disabled; run \
+                `aftercommit migrate --broker URL`, or the script of `aftercommit migrate --print pgqueue`";
             return Err(self.refusal(reason.to_owned()));
         }
         let declared = topology::declare(self.client(), subscription).await;
@@ -193,18 +197,22 @@ impl Broker for PgQueue {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let name = &subscription.source;
-        let queue = TableQueue::new(Arc::clone(self.client()), name, self.0.settings.poll);
-        self.checked(queue.has_ready().await)?.ok_or_else(|| missing(name))?;
-        let mode = if subscription.requires_order { Mode::Ordered } else { Mode::Competing };
-        let reader_lock = Box::new(self.0.readers.add(self.client(), name));
-        Ok(Box::new(QueueSource::open(
-            Arc::new(queue),
-            &self.0.settings,
-            name,
-            subscription,
-            mode,
-            reader_lock,
-        )))
+        let client = self.client();
+        let settings = self.0.settings;
+        let reader_lock = readers::add(client, name);
+        let liveness_lock = Arc::new(client.wake_ups.listener().liveness_lock(LockId::random()));
+        let queue = Queue::new(client, name, settings, &liveness_lock);
+        if !self.checked(queue.check().await)? {
+            return Err(missing(name));
+        }
+        liveness_lock.wait_for_attempt().await;
+        let (storage, mode): (Arc<dyn QueueStorage>, _) = if subscription.requires_order {
+            (Arc::new(OwnedQueue::new(queue, subscription.prefetch.unwrap_or(PREFETCH))), Mode::Owned)
+        } else {
+            (Arc::new(LeasedQueue::new(queue)), Mode::Competing)
+        };
+        let locks = Box::new((reader_lock, liveness_lock));
+        Ok(Box::new(QueueSource::open(storage, &settings, name, subscription, mode, locks)))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -214,7 +222,11 @@ impl Broker for PgQueue {
             writer
         } else {
             let registration = self.checked(Registration::begin(self.client()).await)?;
-            Arc::new(BatchWriter::spawn(Arc::clone(self.client()), registration))
+            Arc::new(BatchWriter::spawn(
+                Arc::clone(self.client()),
+                registration,
+                self.0.settings.publish_deadline,
+            ))
         };
         *shared = Arc::downgrade(&writer);
         Ok(Box::new(QueuePublisher::new(writer, self.0.settings)))

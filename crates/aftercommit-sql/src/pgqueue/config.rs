@@ -1,14 +1,20 @@
 //! The broker's URL.
 
+use std::time::Duration;
+
 use aftercommit_core::driver::settings::{at_most, decoded, query_pairs};
 use aftercommit_core::{ConfigError, Secret};
 use aftercommit_queue::Settings;
 
+use super::client::MAX_IDLE_IN_TRANSACTION;
 use crate::PgInboxOptions;
 use crate::url::PgUrl;
 
 /// Sources, publishers and checks share them, each for one short statement at a time.
 const CONNECTIONS: u32 = 5;
+
+/// The default lease. It ends the wait for a frozen process, or for a killed one behind a pooler.
+const VISIBILITY: Duration = Duration::from_secs(10);
 
 /// A body travels in hexadecimal, and PostgreSQL limits a statement to 1 GiB.
 const MAX_MESSAGE_SIZE: usize = 128 << 20;
@@ -40,8 +46,11 @@ impl Config {
         let others = query.split('&').filter(|pair| !is_own(pair.split('=').next().unwrap_or_default()));
         let url = format!("{server}?{}", Vec::from_iter(others).join("&"));
         PgUrl::parse(&url)?;
-        let mut options = PgInboxOptions::default().pool_size(CONNECTIONS)?;
+        let mut options = PgInboxOptions::default()
+            .pool_size(CONNECTIONS)?
+            .idle_in_transaction_timeout(MAX_IDLE_IN_TRANSACTION)?;
         let mut settings = Settings::default();
+        settings.set_visibility(VISIBILITY)?;
         for (key, value) in query_pairs(query).filter(|(key, _)| is_own(key)) {
             let invalid =
                 |reason: &str| ConfigError::Invalid { what: "the PostgreSQL URL", reason: reason.to_owned() };
@@ -66,8 +75,6 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

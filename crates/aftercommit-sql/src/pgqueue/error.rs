@@ -8,6 +8,7 @@ use super::PRODUCT;
 use crate::dialect::postgres::fault;
 
 const UNDEFINED_TABLE: &str = "42P01";
+const UNDEFINED_COLUMN: &str = "42703";
 const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 pub(super) const MIGRATE: &str =
@@ -17,6 +18,11 @@ pub(super) const MIGRATE: &str =
 pub(super) fn of_statement(call: &str, source: sqlx::Error) -> StoreError {
     let what = match fault::code(&source) {
         Some(UNDEFINED_TABLE) => format!("{call} failed: the broker's tables do not exist; {MIGRATE}"),
+        Some(UNDEFINED_COLUMN) => {
+            format!(
+                "{call} failed: the broker's tables are from an earlier release; run `aftercommit migrate --broker URL`"
+            )
+        }
         Some(INSUFFICIENT_PRIVILEGE) => format!(
             "{call} failed: the role lacks a privilege; let it create the aftercommit_queue tables, or migrate as the schema's owner and \
              grant it SELECT, INSERT, UPDATE and DELETE on them"

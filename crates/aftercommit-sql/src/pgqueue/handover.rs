@@ -3,11 +3,13 @@
 use aftercommit_core::StoreError;
 use aftercommit_core::driver::facts::process_name;
 use aftercommit_core::driver::{chain, inert};
+use sqlx::AssertSqlSafe;
 use uuid::Uuid;
 
-use super::client::{Client, text};
+use super::client::{Client, PUBLISHERS_LOCK};
 use super::error::unless_unmigrated;
-use super::publisher;
+use super::routing;
+use super::statements::UNSYNCED;
 use crate::dialect::postgres::prepared::Literal;
 
 pub(super) const CLOSED: &str =
@@ -30,17 +32,20 @@ impl Registration {
         registration.renew(client).await.map(|()| registration)
     }
 
-    /// It also deletes the rows of killed processes.
+    /// It also deletes the rows of killed processes, and notices when the broker's URL leads to another database.
     pub(super) async fn renew(&self, client: &Client) -> Result<(), StoreError> {
-        let sql = format!(
-            "INSERT INTO aftercommit_queue_publishers (id, process, seen_at) VALUES ('{}', {}, now()) \
-             ON CONFLICT (id) DO UPDATE SET seen_at = now(); \
-             DELETE FROM aftercommit_queue_publishers WHERE id = ANY (ARRAY(\
-             SELECT id FROM aftercommit_queue_publishers WHERE seen_at < now() - {VALIDITY} FOR UPDATE SKIP LOCKED))",
-            self.0,
-            text(process_name()),
-        );
-        unless_unmigrated(client.write::<()>("recording a publisher", &sql).await).map(drop)
+        let sql = client.fill(&format!(
+            "WITH killed AS (DELETE FROM aftercommit_queue_publishers WHERE id = ANY (ARRAY(SELECT id FROM aftercommit_queue_publishers \
+                 WHERE seen_at < now() - {VALIDITY} AND id <> $1::text::uuid FOR UPDATE SKIP LOCKED))) \
+             INSERT INTO aftercommit_queue_publishers (id, process, seen_at) SELECT $1::text::uuid, $2, now() WHERE {UNSYNCED} \
+             ON CONFLICT (id) DO UPDATE SET seen_at = now() RETURNING {}",
+            routing::fingerprint()
+        ));
+        let query = sqlx::query(AssertSqlSafe(sql)).bind(self.0.to_string()).bind(process_name());
+        let _turn = client.connections.take_turn().await;
+        let rows: Vec<(String,)> = unless_unmigrated(client.fetch("recording a publisher", query).await)?;
+        client.forget_routing_unless(rows.first().map(|(fingerprint,)| fingerprint.as_str()));
+        Ok(())
     }
 
     pub(super) async fn end(self, client: &Client) {
@@ -61,7 +66,7 @@ pub(super) async fn close(client: &Client, queues: &[&str]) -> Result<Option<Str
              UNION ALL SELECT false, name FROM aftercommit_queue_queues WHERE (ready_to_move_at > now() - {VALIDITY}) IS NOT TRUE), \
          closed AS (UPDATE aftercommit_queue_broker SET closed_at = now() WHERE closed_at IS NULL AND NOT EXISTS (SELECT FROM obstacle)) \
          SELECT * FROM obstacle WHERE (SELECT closed_at IS NULL FROM aftercommit_queue_broker)",
-        client.lock(publisher::LOCK),
+        client.lock(PUBLISHERS_LOCK),
         Literal::array(queues).into_sql(),
     );
     let mut obstacles: Vec<(bool, String)> =

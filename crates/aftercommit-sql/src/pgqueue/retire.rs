@@ -2,9 +2,8 @@
 
 use aftercommit_core::{Binding, StoreError};
 
-use super::client::{Client, text};
+use super::client::{Client, PUBLISHERS_LOCK, text};
 use super::error::unless_unmigrated;
-use super::publisher;
 
 /// Limits the duration of one statement, which has a timeout.
 const MESSAGES_PER_DELETE: usize = 10_000;
@@ -26,7 +25,7 @@ pub(super) async fn retire(client: &Client, queue: &str) -> Result<(), StoreErro
     let sql = format!(
         "{}; {}; DELETE FROM aftercommit_queue_queues WHERE name = {name}",
         client.lock("topology"),
-        client.lock(publisher::LOCK)
+        client.lock(PUBLISHERS_LOCK)
     );
     unless_unmigrated(client.write::<()>("deleting a queue", &sql).await)?;
     let mut last_deleted = Some(i64::MIN);

@@ -26,6 +26,9 @@ macro_rules! tables {
 const TABLES: [(&str, &str); 6] =
     tables!("broker", "queues", "exchanges", "routes", "messages", "publishers");
 
+/// The condition that `owner.sql` has run. Earlier releases can use the tables all the same, so it does not change the version.
+const HAS_OWNERS: &str = "EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('aftercommit_queue_queues') AND attname = 'owner')";
+
 /// The schema of the search path that has the tables, or else its first.
 const FIND: &str = "(SELECT coalesce((SELECT nspname FROM pg_namespace WHERE oid = \
     (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('aftercommit_queue_broker'))), current_schema())::text)";
@@ -48,7 +51,9 @@ pub fn migration_sql(schema: Option<&str>) -> Result<String, ConfigError> {
 fn script(schema: &str) -> String {
     let tables = String::from_iter(TABLES.map(|(table, sql)| if_missing(table, sql)));
     let steps = format!(
-        "{tables}INSERT INTO aftercommit_queue_broker (version) VALUES ({VERSION}) ON CONFLICT DO NOTHING;\n"
+        "{tables}IF NOT {HAS_OWNERS} THEN\n{}END IF;\n\
+         INSERT INTO aftercommit_queue_broker (version) VALUES ({VERSION}) ON CONFLICT DO NOTHING;\n",
+        include_str!("../../migrations/postgres/queue/owner.sql")
     );
     let steps = grants::around(&steps, &TABLES.map(|(table, _)| table));
     format!(include_str!("../../migrations/postgres/script.sql"), schema = schema, steps = steps)
@@ -75,13 +80,17 @@ pub(super) struct State {
     /// It survives a failover, and a dump and restore.
     pub(super) id: String,
     pub(super) is_closed: bool,
+    /// Whether the tables have what this release's sources need.
+    pub(super) is_current: bool,
 }
 
 /// Returns `None` if the broker is not migrated.
 pub(super) async fn state(client: &Client) -> Result<Option<State>, StoreError> {
-    const SQL: &str = "SELECT version, id::text, closed_at IS NOT NULL FROM aftercommit_queue_broker";
-    let mut rows: Vec<(i32, String, bool)> =
-        unless_unmigrated(client.read("reading the broker's state", SQL).await)?;
+    let sql = format!(
+        "SELECT version, id::text, closed_at IS NOT NULL, {HAS_OWNERS} FROM aftercommit_queue_broker"
+    );
+    let mut rows: Vec<(i32, String, bool, bool)> =
+        unless_unmigrated(client.read("reading the broker's state", &sql).await)?;
     match rows.pop() {
         Some((version, ..)) if version > VERSION => Err(StoreError::new(
             Fault::Schema,
@@ -89,30 +98,29 @@ pub(super) async fn state(client: &Client) -> Result<Option<State>, StoreError> 
                 "the broker's tables are at version {version}, but this program supports {VERSION}; run a newer program"
             ),
         )),
-        row => Ok(row.map(|(_, id, is_closed)| State { id, is_closed })),
+        row => Ok(row.map(|(_, id, is_closed, is_current)| State { id, is_closed, is_current })),
     }
 }
 
 /// The statement that provides what the role lacks on the tables. `None` if it lacks nothing, or if that cannot be read.
 pub(super) async fn missing_grant(client: &Client) -> Option<String> {
-    let tables = TABLES.map(|(table, _)| table);
-    let mut conn = closed_on_drop(client.connections.acquire().await.ok()?);
-    let reading = access::grant_for_broker(&mut conn, &client.schema, &tables);
-    let grant = with_timeout(client.connections.options().response_timeout(), reading).await.ok()?;
-    drop(ScopeGuard::into_inner(conn));
-    grant
+    let reading = client.with_connection("reading the privileges", |conn, client| {
+        Box::pin(async move {
+            access::grant_for_broker(conn, &client.schema, &TABLES.map(|(table, _)| table)).await
+        })
+    });
+    reading.await.ok()?
 }
 
 /// The tables must exist.
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>, StoreError> {
-    let tables = TABLES.map(|(table, _)| table);
-    let options = client.connections.options();
-    let mut conn = closed_on_drop(client.connections.acquire().await?);
-    let checking = check::of_broker(&mut conn, options, &client.schema, &tables);
-    let findings = with_timeout(options.response_timeout(), checking).await;
-    let mut findings =
-        findings.map_err(|source| error::of_statement("checking the broker's database", source))?;
-    drop(ScopeGuard::into_inner(conn));
+    let checking = client.with_connection("checking the broker's database", |conn, client| {
+        let options = client.connections.server.options();
+        Box::pin(async move {
+            check::of_broker(conn, options, &client.schema, &TABLES.map(|(table, _)| table)).await
+        })
+    });
+    let mut findings = checking.await?;
     for finding in findings.iter_mut().filter(|it| it.place.ends_with(" = off")) {
         let name = finding.place.trim_end_matches(" = off");
         let fix = format!(

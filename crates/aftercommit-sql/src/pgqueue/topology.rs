@@ -4,9 +4,9 @@ use aftercommit_core::driver::progress::Position;
 use aftercommit_core::{Binding, StoreError, Subscription};
 use aftercommit_queue::topology::{Inspection, unbound};
 
-use super::claim::messages_of;
-use super::client::{Client, text};
+use super::client::{BARRIER, Client, text};
 use super::error::unless_unmigrated;
+use super::statements::messages_of;
 
 pub(super) async fn declare(client: &Client, subscription: &Subscription) -> Result<(), StoreError> {
     let queue = text(&subscription.source);
@@ -42,14 +42,17 @@ pub(super) async fn inspect(client: &Client, subscription: &Subscription) -> Res
 }
 
 /// The range of the unacknowledged messages. Returns `None` if the queue does not exist.
+///
+/// It returns once the acknowledgements that it has seen are durable, because inbox records are pruned and a move ends by it.
 pub(super) async fn position(client: &Client, queue: &str) -> Result<Option<Position>, StoreError> {
     let messages = messages_of(queue);
     let sql = format!(
         "SELECT coalesce((SELECT min(position) FROM {messages}), 0), coalesce((SELECT max(position) FROM {messages}) + 1, 0) \
-         FROM aftercommit_queue_queues WHERE name = {}",
+         FROM aftercommit_queue_queues WHERE name = {}; {BARRIER}",
         text(queue)
     );
-    let mut rows: Vec<(i64, i64)> = unless_unmigrated(client.read("reading a queue's position", &sql).await)?;
+    let mut rows: Vec<(i64, i64)> =
+        unless_unmigrated(client.write("reading a queue's position", &sql).await)?;
     Ok(rows.pop().map(|(next, end)| Position::new(queue, next.unsigned_abs(), end.unsigned_abs())))
 }
 

@@ -20,6 +20,7 @@ on_each_database!(
         outage_on_a_quiet_source_ends_with_the_next_success,
         new_message_of_its_key_runs_after_a_provisional_dead_letter,
         later_message_does_not_overtake_those_stored_behind_a_provisional_dead_letter,
+        restart_lets_no_message_overtake_those_stored_behind_a_provisional_dead_letter,
         dead_letter_that_a_retry_of_its_key_overtakes_stays_dead,
         bad_message_runs_once_more_and_stays_dead,
         provisional_dead_letter_blocks_its_key_until_it_is_resolved,
@@ -108,6 +109,24 @@ async fn later_message_does_not_overtake_those_stored_behind_a_provisional_dead_
     let running = it.start(slow).await;
     eventually(async || it.recorder.order_of("a").len() >= 15, true).await;
     it.send([message("a", 30)]).await;
+    it.expect(30, &[]).await;
+    assert_eq!(it.recorder.order_of("a"), Vec::from_iter(1..=30));
+    stop(running).await;
+}
+
+async fn restart_lets_no_message_overtake_those_stored_behind_a_provisional_dead_letter<S: Store>(
+    database: &Database<S>,
+) {
+    let it = harness(database, retry()).await;
+    stop(dead_letter(&it, Mode::Single, CALLS).await).await;
+    it.send((2..30).map(|number| message("a", number))).await;
+    let slow =
+        async || it.consumer(Mode::Batch).await.circuit_breaker().rate_limit(1, Duration::from_millis(70));
+    let running = it.start(slow().await).await;
+    eventually(async || it.recorder.order_of("a").len() >= 15, true).await;
+    stop(running).await;
+    it.send([message("a", 30)]).await;
+    let running = it.start(slow().await).await;
     it.expect(30, &[]).await;
     assert_eq!(it.recorder.order_of("a"), Vec::from_iter(1..=30));
     stop(running).await;

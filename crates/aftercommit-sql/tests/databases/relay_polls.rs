@@ -212,7 +212,7 @@ fn polls_are_quick_after_events_and_slow_when_idle() {
             assert!(latency <= (pause / 10).max(5 * MILLI) + MILLI, "{latency:?} after {pause:?}");
         }
         sleep(3 * SECOND).await;
-        assert_eq!(outbox.polls_per_second().await, 8);
+        assert_eq!(outbox.polls_per_second().await, 4);
     });
 }
 
@@ -228,7 +228,7 @@ fn only_one_lane_polls_quickly() {
             outbox.latency().await;
         }
         let polls = outbox.polls_per_second().await;
-        assert!((7 * 4 + 30..=7 * 4 + 50).contains(&polls), "{polls}");
+        assert!((30..=50).contains(&polls), "{polls}");
     });
 }
 
@@ -243,7 +243,7 @@ fn explicit_interval_and_repeated_claims_cause_no_quick_polls() {
             outbox.add(earlier_claims);
             outbox.latency().await;
             let polls = outbox.polls_per_second().await;
-            assert!((7..=9).contains(&polls), "{polls}");
+            assert!((3..=5).contains(&polls), "{polls}");
         }
     });
 }

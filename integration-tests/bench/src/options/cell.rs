@@ -123,6 +123,8 @@ pub(crate) enum Cell {
     Publish,
     /// One message per transaction, 16 connections in all ÷ pgmq
     PgqueueOne,
+    /// The same in the order of 1000 keys ÷ pgmq's grouped read
+    PgqueueOrdered,
     /// Batch handler ÷ pgmq's best setting
     PgqueueSet,
     /// Median latency at 40 messages a second ÷ pgmq
@@ -219,6 +221,7 @@ impl Subject {
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
             Self::Pgqueue => &[
                 Cell::PgqueueOne,
+                Cell::PgqueueOrdered,
                 Cell::PgqueueSet,
                 Cell::PgqueueLatency,
                 Cell::PgqueueBacklog,

@@ -32,9 +32,18 @@ const SEND: &str = "SELECT pgmq.send('bench', jsonb_build_object('id', $1::text,
 const SEND_ALL: &str = "SELECT count(*) FROM pgmq.send_batch('bench', \
     ARRAY(SELECT jsonb_build_object('id', id, 'body', $2::text) FROM unnest($1::text[]) AS id))";
 
+/// The same with each message in a group, and the index that pgmq advises for that.
+const SEND_GROUPED: &str = "SELECT count(*) FROM pgmq.send_batch('bench', \
+    ARRAY(SELECT jsonb_build_object('id', id, 'body', $2::text) FROM unnest($1::text[]) AS id), \
+    ARRAY(SELECT jsonb_build_object('x-pgmq-group', key) FROM unnest($3::text[]) AS key))";
+const INDEX_GROUPS: &str = "SELECT pgmq.create_fifo_index('bench')";
+
 /// The visibility timeout outlasts a run.
 const READ: &str =
     "SELECT msg_id, message->>'id', message->>'body' FROM pgmq.read('bench', 300, $1::integer)";
+/// Reads the first message of each of several groups.
+const READ_GROUPED: &str =
+    "SELECT msg_id, message->>'id', message->>'body' FROM pgmq.read_grouped_head('bench', 300, $1::integer)";
 const DELETE: &str = "SELECT pgmq.delete('bench', $1::bigint)";
 const DELETE_ALL: &str = "SELECT count(*) FROM pgmq.delete('bench', $1::bigint[])";
 
@@ -53,6 +62,8 @@ pub(crate) struct Setting {
     pub(crate) read: i32,
     /// Whether the messages of a read share a transaction with set-based statements, instead of having one each.
     pub(crate) is_batched: bool,
+    /// Whether each key keeps its order.
+    pub(crate) is_grouped: bool,
 }
 
 /// A queue in a new database.
@@ -80,12 +91,22 @@ impl Pgmq {
         Ok(())
     }
 
-    /// Sends messages `0..messages`, and lets the database settle.
-    pub(crate) async fn fill(&self, messages: u32) -> Result<()> {
-        let ids = Vec::from_iter((0..messages).map(payload::id));
+    /// Sends messages `0..messages` with this many keys, and lets the database settle.
+    pub(crate) async fn fill(&self, messages: u32, keys: u32) -> Result<()> {
+        if keys > 0 {
+            self.database.execute(INDEX_GROUPS).await?;
+        }
+        let numbers = Vec::from_iter(0..messages);
         let mut connection = self.database.target.connect().await?;
-        for chunk in ids.chunks(1_000) {
-            query(SEND_ALL).bind(chunk).bind(self.body.as_str()).execute(&mut connection).await?;
+        for chunk in numbers.chunks(1_000) {
+            let ids: Vec<String> = chunk.iter().copied().map(payload::id).collect();
+            let groups: Vec<String> = chunk.iter().filter_map(|number| payload::key(*number, keys)).collect();
+            let send = if keys == 0 {
+                query(SEND_ALL).bind(ids).bind(self.body.as_str())
+            } else {
+                query(SEND_GROUPED).bind(ids).bind(self.body.as_str()).bind(groups)
+            };
+            send.execute(&mut connection).await?;
         }
         connection.close().await?;
         self.database.settle(TABLE).await
@@ -122,7 +143,7 @@ impl Listener {
         while handled < messages {
             // Each message has its own notification, so one read for each misses none.
             self.notifications.recv().await?;
-            let deliveries = read(&mut self.connection, LISTENER_READ).await?;
+            let deliveries = read(&mut self.connection, READ, LISTENER_READ).await?;
             for delivery in &deliveries {
                 apply(&mut self.connection, delivery, Some(&*starts)).await?;
                 handled += 1;
@@ -133,8 +154,9 @@ impl Listener {
 }
 
 async fn work(mut connection: PgConnection, setting: Setting) -> Result<()> {
+    let sql = if setting.is_grouped { READ_GROUPED } else { READ };
     loop {
-        let deliveries = read(&mut connection, setting.read).await?;
+        let deliveries = read(&mut connection, sql, setting.read).await?;
         if deliveries.is_empty() {
             return Ok(connection.close().await?);
         }
@@ -148,8 +170,8 @@ async fn work(mut connection: PgConnection, setting: Setting) -> Result<()> {
     }
 }
 
-async fn read(connection: &mut PgConnection, max: i32) -> Result<Vec<Delivery>> {
-    let deliveries: Vec<Delivery> = query_as(READ).bind(max).fetch_all(connection).await?;
+async fn read(connection: &mut PgConnection, sql: &'static str, max: i32) -> Result<Vec<Delivery>> {
+    let deliveries: Vec<Delivery> = query_as(sql).bind(max).fetch_all(connection).await?;
     Ok(deliveries)
 }
 

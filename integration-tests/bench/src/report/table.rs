@@ -39,8 +39,9 @@ const SHOWN: [(&str, &str); 26] = [
 ];
 
 /// The same for PostgreSQL as the broker, whose baselines differ.
-const SHOWN_FOR_POSTGRES: [(&str, &str); 5] = [
+const SHOWN_FOR_POSTGRES: [(&str, &str); 6] = [
     ("pgqueue-one", "One message per transaction ÷ pgmq"),
+    ("pgqueue-ordered", "The same in the order of 1,000 keys ÷ pgmq's grouped read"),
     ("pgqueue-set", "Batch handler ÷ pgmq's best setting"),
     ("pgqueue-latency", "Median latency at 40 messages a second ÷ pgmq"),
     ("pgqueue-backlog", "A million waiting messages ÷ ten thousand"),

@@ -1,8 +1,9 @@
 //! Deploys, scaling, kills, one slow key, an outage, a pause and pruning, with a backlog that holds duplicates.
 //!
-//! The database is killed once; the broker does not fail. Every message must have one effect, in the order of its key, every partition must make progress after
-//! each step, no instance may publish a message, and the inbox must end empty. With failures in the database, some handlers also fail
-//! once and block their key.
+//! The database is killed once. The broker does not fail, unless it is PostgreSQL, whose crash undoes the latest acknowledgements.
+//!
+//! Every message must have one effect, in the order of its key, every partition must make progress after each step, no instance may
+//! publish a message, and the inbox must end empty. With failures in the database, some handlers also fail once and block their key.
 
 mod backlog;
 mod broker;
@@ -46,13 +47,14 @@ pub(crate) const CONCURRENT_SEEDS: usize = 5;
 
 const STORED: &str = "SELECT count(*) FROM inbox_failures";
 
-/// Each seed has its own source and database server.
+/// Each seed has its own source and database server, and its own broker if it crashes that.
 pub(crate) async fn start(
     driver: Arc<Driver>,
     broker: Arc<OrderedBroker>,
     database: DatabaseKind,
     seed: u64,
 ) -> Box<dyn Soak> {
+    let broker = if broker.can_crash() { Arc::new(broker.another().await) } else { broker };
     let (source, db) = (format!("orders-{seed}"), PrivateDatabase::start(database).await);
     let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
     while backlog.refill().await {}
@@ -81,7 +83,7 @@ impl Soak for Operations {
     async fn inject(&self) {
         let (mut run, name) = (self.run.lock().await, &self.driver.name);
         run.expect_progress(PROGRESS_TIMEOUT).await;
-        for step in schedule::steps(self.seed) {
+        for step in schedule::steps(self.seed, run.broker.can_crash()) {
             run.apply(step).await;
             assert!(!self.published.has_fired(), "{name}: an instance published a message in {step:?}");
         }
@@ -162,6 +164,10 @@ impl Run {
                 self.kill_database().await;
                 timeout += takeover;
             }
+            Step::CrashBroker => {
+                self.crash_broker().await;
+                timeout += self.broker.failure_detection();
+            }
             Step::SlowKey(is_slow) => {
                 self.has_slow_key = is_slow;
                 instance::set_slow_key(&self.db, is_slow).await;
@@ -198,6 +204,19 @@ impl Run {
         })
         .await;
         self.db.start_again().await;
+    }
+
+    /// A publish would flush the acknowledgements, so there is none while the instances apply some more messages.
+    async fn crash_broker(&mut self) {
+        let deadline = Instant::now() + PROGRESS_TIMEOUT;
+        let mut applied = 0;
+        self.backlog.read_effects().await;
+        while applied < PROGRESS && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            applied += self.backlog.read_effects().await;
+        }
+        let undone = self.broker.crash().await;
+        self.driver.log(format!("the crash undid at least {undone} acknowledgements"));
     }
 
     async fn pause(&mut self) {

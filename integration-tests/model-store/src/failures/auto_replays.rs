@@ -108,6 +108,19 @@ pub(super) async fn unfinished(
     store.read(SEARCHING, find).await
 }
 
+pub(super) async fn waiting_keys(
+    store: &ModelStore,
+    scope: &Scope,
+    limit: usize,
+) -> Result<Vec<KeyId>, StoreError> {
+    let find = |db: &Engine| {
+        let waiting = rows(db, scope).filter(|row| row.state == State::Waiting);
+        let keys: std::collections::BTreeSet<KeyId> = waiting.map(|row| row.key_id).collect();
+        keys.into_iter().take(limit).collect()
+    };
+    store.read(SEARCHING, find).await
+}
+
 pub(super) async fn triggers(store: &ModelStore, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
     let find = |db: &Engine| {
         let mut triggers = Vec::new();

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::{BoxError, StoreError, Subscription};
 use aftercommit_outbox::driver::routes::RouteRecord;
-use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent};
+use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, MoveTarget, Moved, Token, Unsent};
 use aftercommit_outbox::{Cancellation, Event, OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -84,6 +84,8 @@ erase! {
     async fn claim(token: &Token, lease: Duration, wanted: &ClaimRequest<'_>) -> Result<Vec<Claimed>>;
     async fn renew(token: &Token, ids: &[&str], lease: Duration) -> Result<usize>;
     async fn complete(token: &Token, ids: &[&str]) -> Result<usize>;
+    async fn move_to_queues(target: &MoveTarget, wanted: &ClaimRequest<'_>) -> Result<Option<Moved>>;
+    async fn release_abandoned() -> Result<usize>;
     async fn put_back(token: &Token, events: &[Unsent]) -> Result<usize>;
     async fn prune(age: Duration, limit: usize) -> Result<usize>;
     async fn backlog() -> Result<Backlog>;

@@ -52,7 +52,7 @@ pub(crate) struct RelaySettings {
     /// How long to wait for a confirmation before the event is resent (default: 30s)
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = TUNING)]
     publish_timeout: Option<Duration>,
-    /// How long a dead relay's events stay claimed; at least the publish timeout plus 10s (default: 60s)
+    /// How long a frozen relay's events stay claimed; at least 3s (default: 10s)
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = TUNING)]
     lease: Option<Duration>,
     /// Backoff after a refusal, which doubles from FIRST up to LONGEST (default: 1s,5m)

@@ -82,7 +82,7 @@ fn consumers_share_one_relay_with_the_settings_of_a_file() {
 #[test]
 fn invalid_relay_setting_is_refused_before_anything_starts() {
     let shop = Shop::new();
-    shop.write("orders", "[relay]\nlease = '5s'", STORE);
+    shop.write("orders", "[relay]\nlease = '2s'", STORE);
     let consume = ["consume", "--config", "orders.toml"];
     shop.home.run(&[&consume[..], &["--check"]].concat()).expect_prints(2, &["the lease in seconds"]);
     shop.home.run(&consume).expect_prints(2, &["the lease in seconds"]);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::driver::failures::{
-    Blockage, FailureStore, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals, Trigger,
-    Unfinished,
+    Blockage, FailureStore, KeyId, LeaseRequest, Leased, Pending, PendingReplay, Record, Scope, Totals,
+    Trigger, Unfinished,
 };
 
 use super::outage::{Outage, unknown};
@@ -41,9 +41,11 @@ forward! {
     to self.available()?;
     async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError>;
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError>;
+    async fn release_abandoned(&self, scope: &Scope, max_lease: std::time::Duration) -> Result<bool, StoreError>;
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError>;
     async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError>;
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
+    async fn waiting_keys(&self, scope: &Scope, limit: usize) -> Result<Vec<KeyId>, StoreError>;
     async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;
     async fn pending_replays(
         &self,

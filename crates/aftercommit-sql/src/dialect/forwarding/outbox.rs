@@ -80,7 +80,11 @@ macro_rules! impl_outbox_store {
                 }
 
                 async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
-                    facts::record_relay(&self.inbox, heartbeat).await
+                    self.takeover.record_heartbeat(&self.inbox, heartbeat).await
+                }
+
+                async fn release_abandoned(&self) -> Result<usize, StoreError> {
+                    self.takeover.release_abandoned(self).await
                 }
 
                 async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError> {

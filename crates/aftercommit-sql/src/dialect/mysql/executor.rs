@@ -12,8 +12,9 @@ use super::driver::decode;
 use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
 use super::syntax::{DIALECT, NO_OP};
-use super::{fault, packet};
+use super::{fault, liveness, packet};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::liveness::{LivenessLock, LockId, select_free};
 use crate::session::Phase;
 use crate::sharing::Sharing;
 use crate::timeout::with_timeout;
@@ -198,6 +199,14 @@ impl Database for MySqlInbox {
 
     fn sharing(&self) -> &Sharing {
         &self.0.sharing
+    }
+
+    fn liveness_lock(&self, id: LockId) -> LivenessLock {
+        liveness::hold(&self.0.pool, id)
+    }
+
+    async fn free_locks(&self, ids: &[LockId]) -> Result<Vec<LockId>, StoreError> {
+        select_free(self, ids, liveness::is_free).await
     }
 
     async fn check_as_worker(&self) -> Result<(), StoreError> {

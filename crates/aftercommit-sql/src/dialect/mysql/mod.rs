@@ -11,6 +11,7 @@ mod failures;
 mod fault;
 mod inbox;
 mod lease;
+mod liveness;
 mod migrate;
 mod options;
 mod outbox;

@@ -29,6 +29,7 @@ use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
+use crate::outbox_takeover::RelayTakeover;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::syntax::row_limit;
@@ -40,7 +41,7 @@ const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (
 /// A transactional outbox in MySQL or MariaDB. Cheap to clone.
 ///
 /// A producer or relay opens it directly; a consumer gets it from [`MySqlInbox::outbox`]. A relay borrows up to
-/// one connection per lane plus four.
+/// one connection per lane plus four, and opens one more to show that it runs.
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
@@ -66,6 +67,7 @@ pub struct MySqlOutbox {
     inbox: MySqlInbox,
     statements: Arc<OutboxSql>,
     scheduler: Arc<Scheduler>,
+    takeover: Arc<RelayTakeover>,
     claims: Arc<ClaimState<OffsetDateTime>>,
     waiting: Arc<WaitingCommits>,
 }
@@ -124,7 +126,14 @@ impl MySqlOutbox {
 
     pub(super) fn from_inbox(inbox: MySqlInbox) -> Self {
         let statements = Arc::new(OutboxSql::for_tables(Backend::MySql, &inbox.0.tables));
-        Self { inbox, statements, scheduler: Arc::default(), claims: Arc::default(), waiting: Arc::default() }
+        Self {
+            inbox,
+            statements,
+            scheduler: Arc::default(),
+            takeover: Arc::default(),
+            claims: Arc::default(),
+            waiting: Arc::default(),
+        }
     }
 
     /// Applies each SET list to those of its events that the token still holds, and returns their number.
@@ -168,7 +177,9 @@ impl_outbox_store!(
             wanted: &ClaimRequest<'_>,
         ) -> Result<Vec<Claimed>, StoreError> {
             let lock = format!("get_lock({}, 0)", self.inbox.0.lock_name(WRITER_LOCK));
-            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &lock, wanted).await? {
+            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &self.takeover, &lock, wanted)
+                .await?
+            {
                 return Ok(Vec::new());
             }
             outbox_claim::claim(self, &self.claims, token, lease, wanted).await

@@ -11,10 +11,11 @@ use sqlx::AssertSqlSafe;
 use super::driver::with_timeout;
 use super::inbox::PgInbox;
 use super::session::PgSession;
-use super::statements::{Setting, set_local, timeouts};
+use super::statements::{Setting, applies, set_local, timeouts};
 use super::syntax::DIALECT;
-use super::{access, fault, standalone};
+use super::{access, fault, listener, standalone};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::liveness::{self, LivenessLock, LockId};
 use crate::session::Phase;
 use crate::sharing::Sharing;
 
@@ -54,11 +55,9 @@ impl PgSession {
     async fn run_unsynced(mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         let settings =
             timeouts(&self.shared.options).into_iter().chain(USE_INDEXES).chain([("synchronous_commit", 0)]);
-        let settings =
-            Vec::from_iter(settings.map(|(name, value)| format!("set_config('{name}', '{value}', true)")));
         let sql = format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT WHERE concat({}) = ''; {}",
-            settings.join(", "),
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT WHERE {}; {}",
+            applies(settings),
             self.installed.tables.fill(sql)
         );
         self.send(call, sql, &[], Phase::Idle).await
@@ -133,6 +132,14 @@ impl Database for PgInbox {
 
     fn sharing(&self) -> &Sharing {
         &self.0.sharing
+    }
+
+    fn liveness_lock(&self, id: LockId) -> LivenessLock {
+        self.0.sharing.listener.get(&self.0.pool).liveness_lock(id)
+    }
+
+    async fn free_locks(&self, ids: &[LockId]) -> Result<Vec<LockId>, StoreError> {
+        liveness::select_free(self, ids, listener::is_free).await
     }
 
     async fn check_as_worker(&self) -> Result<(), StoreError> {

@@ -3,12 +3,19 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use aftercommit_core::StoreError;
+use scopeguard::ScopeGuard;
+use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgPool;
 
+use super::driver::with_timeout;
+use super::fault;
+use super::footprint::Footprint;
 use super::installation::Installation;
 use super::notifier::{PgNotifier, WHOLE_TABLE};
 use super::options::PgInboxOptions;
-use super::servers::Servers;
+use super::servers::{Servers, TIMEOUT};
+use super::store::closed_on_drop;
 use super::time_settings::TimeSettingsCache;
 use crate::sharing::Sharing;
 
@@ -34,6 +41,8 @@ pub(super) struct Shared {
     pub(super) options: PgInboxOptions,
     /// `None` for a pool that the application opened.
     pub(super) servers: Option<Servers>,
+    /// `None` for such a pool too.
+    pub(super) footprint: Option<Footprint>,
     /// `None` unless the options ask for the server's settings.
     pub(super) time_settings: Option<TimeSettingsCache>,
     /// Set from the options, or when the tables are first found.
@@ -47,16 +56,21 @@ impl PgInbox {
     /// Notifies the relays of other processes, in the background.
     pub(super) fn notify_relays(&self) {
         if let Some(installed) = self.0.installation.get() {
-            return self.notifier(installed).notify(&self.0.pool, WHOLE_TABLE);
+            return self.notify_in(installed);
         }
         // The application has appended with its own SQL, so the store has yet to find its schema.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let inbox = self.clone();
         runtime.spawn(async move {
             if let Ok(installed) = inbox.installation().await {
-                inbox.notifier(&installed).notify(&inbox.0.pool, WHOLE_TABLE);
+                inbox.notify_in(&installed);
             }
         });
+    }
+
+    fn notify_in(&self, installed: &Installation) {
+        let pool = self.0.pool.clone();
+        self.notifier(installed).notify(WHOLE_TABLE, move |sql| send(pool.clone(), sql));
     }
 
     /// The notifier of the outbox.
@@ -65,4 +79,16 @@ impl PgInbox {
             PgNotifier::new(&installed.schema, &format!("{}outbox_events", self.0.options.prefix.as_str()))
         })
     }
+}
+
+async fn send(pool: PgPool, sql: String) -> Result<(), StoreError> {
+    let sending = async {
+        let mut conn = closed_on_drop(pool.acquire().await?);
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut **conn).await?;
+        drop(ScopeGuard::into_inner(conn));
+        Ok(())
+    };
+    with_timeout(TIMEOUT, sending)
+        .await
+        .map_err(|source| fault::statement_error("sending a notification", source))
 }

@@ -1,4 +1,4 @@
-//! Wakes other processes with NOTIFY. It needs only a pool, so it serves any table that is polled.
+//! Wakes other processes with NOTIFY. It serves any table that is polled.
 //!
 //! A transaction that notifies holds a lock of the whole server until its commit is flushed, so such commits run one at a time.
 //! A notification is therefore a statement of its own, which is not flushed because it writes nothing. It is only a hint, and can be lost.
@@ -7,38 +7,27 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::driver::backoff::delay;
+use aftercommit_core::StoreError;
+use aftercommit_core::driver::{chain, inert};
 use parking_lot::Mutex;
-use sqlx::postgres::{PgConnectOptions, PgListener, PgPool, PgPoolOptions};
-use sqlx::{Acquire as _, AssertSqlSafe};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::sleep;
 
-use super::driver::with_timeout;
-use super::pooler;
+use super::listener::{CHANNEL, Listener};
 use super::prepared::Literal;
-use super::servers::{TIMEOUT, address};
-use super::store::closed_on_drop;
-
-/// The payload is `table` or `schema.table`. A second line may name the sender, and a third its [`Subjects`].
-const CHANNEL: &str = "aftercommit";
 
 /// By default, the least time between two notifications. A woken relay polls quickly for longer than this.
 const BATCH_INTERVAL: Duration = Duration::from_millis(25);
-
-/// How often a listener checks its connection, which would otherwise not notice that the server has gone.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-
-const FIRST_RECONNECT: Duration = Duration::from_millis(250);
 
 /// The parts of a table that have changed, one bit for each.
 pub(crate) type Subjects = u64;
 
 pub(super) const WHOLE_TABLE: Subjects = Subjects::MAX;
 
-/// Sends and receives the notifications about one table. For aftercommit's own crates; exempt from semver.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct PgNotifier {
+/// Sends and receives the notifications about one table.
+///
+/// A payload is `table` or `schema.table`. A second line may name the sender, and a third its [`Subjects`].
+pub(crate) struct PgNotifier {
     table: String,
     qualified: String,
     /// The start of this notifier's own payloads.
@@ -50,8 +39,7 @@ pub struct PgNotifier {
 
 impl PgNotifier {
     /// The names are not quoted.
-    #[must_use]
-    pub fn new(schema: &str, table: &str) -> Self {
+    pub(crate) fn new(schema: &str, table: &str) -> Self {
         let qualified = format!("{schema}.{table}");
         let payload = format!("{qualified}\n{:x}", RandomState::new().hash_one(()));
         Self {
@@ -68,8 +56,12 @@ impl PgNotifier {
         Self { batch_interval, ..self }
     }
 
-    /// Sends a notification in the background: at once, or together with others when the batch interval ends.
-    pub(crate) fn notify(&self, pool: &PgPool, subjects: Subjects) {
+    /// Sends a notification in the background: at once, or together with others when the batch interval ends. `send` runs a
+    /// statement.
+    pub(crate) fn notify<F>(&self, subjects: Subjects, send: impl Fn(String) -> F + Send + 'static)
+    where
+        F: Future<Output = Result<(), StoreError>> + Send,
+    {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let is_sending = {
             let mut sending = self.sending.lock();
@@ -79,7 +71,6 @@ impl PgNotifier {
         if is_sending {
             return;
         }
-        let pool = pool.clone();
         let payload = self.payload.clone();
         let batch_interval = self.batch_interval;
         // Also runs if the task's runtime shuts down, so that another runtime can send the next notification.
@@ -88,8 +79,8 @@ impl PgNotifier {
             while let Some(subjects) = take_request(&sending) {
                 let payload = Literal::text(&format!("{payload}\n{subjects:x}")).into_sql();
                 let sql = format!("SELECT pg_notify('{CHANNEL}', {payload})");
-                if let Err(error) = with_timeout(TIMEOUT, send(&pool, &sql)).await {
-                    tracing::debug!(%error, "failed to send a notification; other processes rely on their polls");
+                if let Err(error) = send(sql).await {
+                    tracing::debug!(error = %inert(chain(&error)), "failed to send a notification; other processes rely on their polls");
                 }
                 sleep(batch_interval).await;
             }
@@ -97,58 +88,21 @@ impl PgNotifier {
         });
     }
 
-    /// Calls `wake` for the notifications of others, and whenever one may have been missed. It has a connection of its own to the
-    /// pool's server. It returns only if that leads to a connection pooler, which would pass the notifications to other clients.
-    ///
-    /// # Cancel safety
-    /// Cancel safe: dropping the future closes the connection.
-    pub async fn listen(&self, pool: &PgPool, wake: &(dyn Fn(Subjects) + Sync)) {
-        let mut failures = 0;
-        loop {
-            let started = Instant::now();
-            match self.listen_once(pool, wake).await {
-                Ok(Ended::Pooled) => {
-                    return tracing::debug!(
-                        "a connection pooler passes on no notifications; relying on polls"
-                    );
-                }
-                Ok(Ended::Disconnected) => {}
-                Err(error) => {
-                    tracing::debug!(%error, "failed to listen for notifications; polling meanwhile")
-                }
-            }
-            failures = if started.elapsed() > CHECK_INTERVAL { 0 } else { failures + 1 };
-            sleep(delay(failures, FIRST_RECONNECT, CHECK_INTERVAL)).await;
-        }
-    }
-
-    async fn listen_once(
-        &self,
-        pool: &PgPool,
-        wake: &(dyn Fn(Subjects) + Sync),
-    ) -> Result<Ended, sqlx::Error> {
-        let server = pool.connect_options();
-        let own_pool = PgPoolOptions::new().max_connections(1).max_lifetime(None).idle_timeout(None);
-        let own_pool = own_pool.acquire_timeout(TIMEOUT).connect_lazy_with(PgConnectOptions::clone(&server));
-        let mut listener = PgListener::connect_with(&own_pool).await?;
-        listener.eager_reconnect(false);
-        if !with_timeout(TIMEOUT, pooler::is_dedicated(listener.acquire().await?, &server)).await? {
-            return Ok(Ended::Pooled);
-        }
-        with_timeout(TIMEOUT, listener.listen(CHANNEL)).await?;
+    /// Calls `wake` for the notifications of others, and whenever one may have been missed. It never returns. Cancel safe.
+    pub(crate) async fn listen(&self, listener: &Listener, wake: &(dyn Fn(Subjects) + Sync)) {
+        let mut notifications = listener.subscribe();
         wake(WHOLE_TABLE);
-        // The pool may move to another host after a failover.
-        while address(&pool.connect_options()) == address(&server) {
-            let check_at = Instant::now() + CHECK_INTERVAL;
-            while let Ok(received) = timeout_at(check_at, listener.try_recv()).await {
-                let Some(notification) = received? else { return Ok(Ended::Disconnected) };
-                if let Some(subjects) = self.subjects_of(notification.payload()) {
-                    wake(subjects);
+        loop {
+            match notifications.recv().await {
+                Ok(Some(payload)) => {
+                    if let Some(subjects) = self.subjects_of(&payload) {
+                        wake(subjects);
+                    }
                 }
+                Ok(None) | Err(RecvError::Lagged(_)) => wake(WHOLE_TABLE),
+                Err(RecvError::Closed) => std::future::pending().await,
             }
-            with_timeout(TIMEOUT, sqlx::raw_sql("SELECT").execute(&mut listener)).await?;
         }
-        Ok(Ended::Disconnected)
     }
 
     /// Returns `None` for this notifier's own notifications, and for those about other tables.
@@ -161,24 +115,12 @@ impl PgNotifier {
     }
 }
 
-enum Ended {
-    Pooled,
-    Disconnected,
-}
-
 /// Returns the subjects of the next notification. Without any, the task ends.
 fn take_request(sending: &Mutex<Option<Subjects>>) -> Option<Subjects> {
     let mut sending = sending.lock();
     let wanted = sending.filter(|subjects| *subjects != 0);
     *sending = wanted.map(|_| 0);
     wanted
-}
-
-async fn send(pool: &PgPool, sql: &str) -> Result<(), sqlx::Error> {
-    let mut conn = closed_on_drop(pool.acquire().await?);
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut **conn).await?;
-    drop(scopeguard::ScopeGuard::into_inner(conn));
-    Ok(())
 }
 
 #[cfg(test)]

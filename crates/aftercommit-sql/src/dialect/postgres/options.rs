@@ -16,11 +16,11 @@ use crate::url::server::MIN_POOL_SIZE;
 pub struct PgInboxOptions {
     pub(crate) schema: Option<Name>,
     pub(super) prefix: Name,
-    pub(super) statement_timeout: Duration,
+    pub(crate) statement_timeout: Duration,
     pub(super) lock_timeout: Duration,
     pub(super) idle_timeout: Duration,
     pub(super) accepted: Accepted,
-    pub(super) named_statements: bool,
+    pub(crate) named_statements: bool,
     pub(super) pool_size: Option<u32>,
     pub(super) server_time_settings: bool,
 }

@@ -5,6 +5,8 @@ mod claim;
 mod claim_sql;
 mod heads;
 pub(super) mod index;
+#[cfg(feature = "pgqueue")]
+mod moving;
 mod prune_hint;
 mod replication;
 mod row;
@@ -30,6 +32,7 @@ use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_o
 use crate::executor::{Database, OutboxExecutor, Row, Value, bind};
 use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
+use crate::outbox_takeover::RelayTakeover;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use heads::Heads;
@@ -39,7 +42,7 @@ use replication::UnconfirmedCommits;
 /// A transactional outbox in PostgreSQL. Cheap to clone.
 ///
 /// A producer or relay opens it directly; a consumer gets it from [`PgInbox::outbox`]. A relay borrows up to
-/// one connection per lane plus four, and opens one more to listen for [wake-ups](OutboxStore::wake_relays).
+/// one connection per lane plus four, and opens one more to listen for [wake-ups](OutboxStore::wake_relays) and to show that it runs.
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
@@ -68,6 +71,9 @@ pub struct PgOutbox {
     heads: Arc<Heads>,
     prune_hint: Arc<PruneHint>,
     unconfirmed: Arc<UnconfirmedCommits>,
+    takeover: Arc<RelayTakeover>,
+    #[cfg(feature = "pgqueue")]
+    moves: Arc<moving::MoveState>,
 }
 
 impl PgOutbox {
@@ -131,7 +137,17 @@ impl PgOutbox {
             heads: Arc::default(),
             prune_hint: Arc::default(),
             unconfirmed: Arc::default(),
+            takeover: Arc::default(),
+            #[cfg(feature = "pgqueue")]
+            moves: Arc::default(),
         }
+    }
+
+    /// Returns whether a claim may find anything.
+    async fn prepare_claim(&self, wanted: &ClaimRequest<'_>) -> Result<bool, StoreError> {
+        let installed = self.inbox.installation().await?;
+        let lock = &installed.outbox.scheduler_lock;
+        outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &self.takeover, lock, wanted).await
     }
 
     /// Runs a statement that returns the number of changed rows, and commits it durably.
@@ -180,7 +196,8 @@ impl_outbox_store!(
             let listen = async {
                 // The relay's check has found the tables.
                 if let Ok(installed) = self.inbox.installation().await {
-                    self.inbox.notifier(&installed).listen(self.pool(), &|_| relay.wake()).await;
+                    let listener = self.inbox.sharing().listener.get(self.pool());
+                    self.inbox.notifier(&installed).listen(&listener, &|_| relay.wake()).await;
                 }
             };
             futures_util::future::join(self.inbox.sharing().forward_wake_ups(&relay), listen).await;
@@ -192,12 +209,19 @@ impl_outbox_store!(
             lease: Duration,
             wanted: &ClaimRequest<'_>,
         ) -> Result<Vec<Claimed>, StoreError> {
-            let installed = self.inbox.installation().await?;
-            let lock = &installed.outbox.scheduler_lock;
-            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, lock, wanted).await? {
+            if !self.prepare_claim(wanted).await? {
                 return Ok(Vec::new());
             }
             outbox_claim::claim(self, &self.claims, token, lease, wanted).await
+        }
+
+        #[cfg(feature = "pgqueue")]
+        async fn move_to_queues(
+            &self,
+            target: &aftercommit_outbox::driver::MoveTarget,
+            wanted: &ClaimRequest<'_>,
+        ) -> Result<Option<aftercommit_outbox::driver::Moved>, StoreError> {
+            self.move_events(target, wanted).await
         }
 
         async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -251,6 +275,12 @@ impl OutboxExecutor for PgOutbox {
     async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError> {
         let sql = self.inbox.installation().await?.tables.fill(sql) + " RETURNING 1";
         self.run_durably(call, sqlx::query(AssertSqlSafe(sql)).persistent(false)).await.map(drop)
+    }
+
+    async fn wait_for_moves(&self) -> Result<(), StoreError> {
+        let key = &self.inbox.installation().await?.outbox.moves_key;
+        let sql = format!("SELECT WHERE pg_advisory_xact_lock({key}) IS NULL");
+        self.inbox.select("waiting for the moves in flight", &sql).await.map(drop)
     }
 
     async fn delete_published(

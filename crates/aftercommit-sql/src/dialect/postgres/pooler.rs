@@ -26,7 +26,7 @@ const STARTUP_NAME: &str =
 
 /// Whether the connection has a server process to itself. A transaction pooler opens server connections with its own startup packet,
 /// and applies its clients' parameters with SET.
-pub(super) async fn is_dedicated(
+pub(crate) async fn is_dedicated(
     conn: &mut PgConnection,
     server: &PgConnectOptions,
 ) -> Result<bool, sqlx::Error> {

@@ -29,16 +29,18 @@ impl Prepared {
         if arguments.is_empty() {
             return format!("EXECUTE {}", self.name);
         }
-        let arguments: Vec<_> = arguments.iter().map(|argument| argument.0.as_str()).collect();
-        ["EXECUTE ", self.name, "(", &arguments.join(", "), ")"].concat()
+        ["EXECUTE ", self.name, "(", &Literal::list(arguments), ")"].concat()
     }
 }
 
 pub(super) fn inline(template: &str, tables: &Tables, arguments: &[Literal]) -> String {
-    let numbered = (1..).zip(arguments);
-    let sql = numbered.fold(template.to_owned(), |sql, (n, it)| sql.replace(&format!("${n}"), &it.0));
     // The tables come last, because a schema's name may contain `$1`.
-    tables.fill(&sql)
+    tables.fill(&with_arguments(template, arguments))
+}
+
+pub(crate) fn with_arguments(template: &str, arguments: &[Literal]) -> String {
+    let numbered = (1..).zip(arguments);
+    numbered.fold(template.to_owned(), |sql, (n, it)| sql.replace(&format!("${n}"), &it.0))
 }
 
 /// The SQL of an argument. No constructor lets a quote or a backslash of its input through.
@@ -66,6 +68,24 @@ impl Literal {
             "ARRAY[{}]::text[]",
             Vec::from_iter(texts.iter().map(|text| Self::text(text).0)).join(", ")
         ))
+    }
+
+    #[cfg(feature = "pgqueue")]
+    pub(crate) fn integers(numbers: &[i32]) -> Self {
+        Self(format!("'{{{}}}'", numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")))
+    }
+
+    /// An array of texts, each `x` and then the bytes in hexadecimal. The prefix distinguishes an empty value.
+    #[cfg(feature = "pgqueue")]
+    pub(crate) fn hex_array(values: impl Iterator<Item = Option<impl AsRef<[u8]>>>) -> Self {
+        let digits = values
+            .map(|value| value.map_or_else(|| "NULL".to_owned(), |bytes| format!("x{}", hex::encode(bytes))));
+        Self(format!("'{{{}}}'", digits.collect::<Vec<_>>().join(",")))
+    }
+
+    /// Joins arguments with commas.
+    pub(crate) fn list(arguments: &[Self]) -> String {
+        arguments.iter().map(|argument| argument.0.as_str()).collect::<Vec<_>>().join(", ")
     }
 
     /// The rows of a VALUES list, each with a number in front.

@@ -13,7 +13,7 @@ use crate::server::is_failed_handshake;
 use crate::url::PgUrl;
 
 /// The default timeout for opening a connection, and for acquiring one from the store's own pool.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What PgBouncer responds to a startup parameter that it does not know.
 const PROTOCOL_VIOLATION: &str = "08P01";

@@ -25,11 +25,6 @@ impl Statements {
     }
 }
 
-/// Begins a transaction whose commit is not flushed, for work that is repeated if a server crash loses it.
-pub(super) fn begin_unsynced(options: &PgInboxOptions) -> String {
-    format!("{}; SET LOCAL synchronous_commit = off", begin_durable(options))
-}
-
 pub(super) fn begin_durable(options: &PgInboxOptions) -> String {
     format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", set_local(&timeouts(options)))
 }
@@ -47,6 +42,12 @@ pub(crate) const fn timeouts(options: &PgInboxOptions) -> [Setting; 3] {
 
 pub(super) fn claim_lock_timeout(options: &PgInboxOptions) -> Setting {
     ("lock_timeout", options.lock_timeout.min(CLAIM_LOCK_TIMEOUT).as_millis())
+}
+
+/// A condition that applies the settings to its transaction, in one statement. It never holds.
+pub(super) fn applies<V: std::fmt::Display>(settings: impl IntoIterator<Item = (&'static str, V)>) -> String {
+    let calls = settings.into_iter().map(|(name, value)| format!("set_config('{name}', '{value}', true)"));
+    format!("concat({}) = ''", calls.collect::<Vec<_>>().join(", "))
 }
 
 pub(super) fn set_local(settings: &[Setting]) -> String {

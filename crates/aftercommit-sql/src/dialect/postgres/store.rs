@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Fault, Finding, StoreError};
 use aftercommit_inbox::InboxStore;
@@ -14,6 +15,7 @@ use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, Postgres};
 
 use super::driver::with_timeout;
+use super::footprint::Footprint;
 use super::inbox::{PgInbox, Shared};
 use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
@@ -52,6 +54,7 @@ impl PgInbox {
             sharing: Sharing::of(&pool, &options),
             pool,
             options,
+            footprint: servers.as_ref().map(|_| Footprint::default()),
             servers,
             time_settings,
             installation,
@@ -176,9 +179,15 @@ impl PgInbox {
 
     /// Opens a session for a relay's or the store's own statements; see [`turns`](crate::sharing::turns).
     pub(super) async fn open_in_turn(&self) -> Result<PgSession, StoreError> {
-        let (mut session, turn) = self.0.sharing.turns.acquire(&self.0.pool, self.open()).await?;
+        let (mut session, turn) =
+            self.0.sharing.turns.acquire(&self.0.pool, self.patience(), self.open()).await?;
         session.turn = turn;
         Ok(session)
+    }
+
+    /// How long such a statement waits for its turn although the pool has room.
+    fn patience(&self) -> Duration {
+        self.0.footprint.as_ref().map_or(Duration::ZERO, |footprint| footprint.before_statement(&self.0.pool))
     }
 
     /// Begins a transaction on a connection of the [pool](Self::pool), for your own writes and their events.
@@ -241,7 +250,8 @@ impl PgInbox {
 
     /// Skips the query with which [`open`](InboxStore::open) checks the connection, so the session may only read.
     pub(super) async fn open_unchecked(&self) -> Result<PgSession, StoreError> {
-        let (conn, turn) = self.0.sharing.turns.acquire(&self.0.pool, Box::pin(self.acquire())).await?;
+        let (conn, turn) =
+            self.0.sharing.turns.acquire(&self.0.pool, self.patience(), Box::pin(self.acquire())).await?;
         let mut session = self.session(conn, String::new()).await?;
         session.turn = turn;
         Ok(session)

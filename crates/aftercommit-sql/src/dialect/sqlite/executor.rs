@@ -11,6 +11,7 @@ use super::session::SqliteSession;
 use super::syntax::DIALECT;
 use super::{fault, standalone};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::liveness::{LivenessLock, LockId};
 use crate::session::Phase;
 use crate::sharing::Sharing;
 
@@ -96,6 +97,18 @@ impl Database for SqliteInbox {
 
     fn sharing(&self) -> &Sharing {
         &self.0.sharing
+    }
+
+    fn liveness_lock(&self, id: LockId) -> LivenessLock {
+        super::liveness::hold(self.0.path(), id)
+    }
+
+    async fn free_locks(&self, ids: &[LockId]) -> Result<Vec<LockId>, StoreError> {
+        Ok(ids
+            .iter()
+            .copied()
+            .filter(|id| self.0.path().is_some_and(|path| super::liveness::is_free(path, *id)))
+            .collect())
     }
 
     async fn check_as_worker(&self) -> Result<(), StoreError> {

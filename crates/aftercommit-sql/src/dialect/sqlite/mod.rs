@@ -8,6 +8,7 @@ mod file;
 mod hooks;
 mod inbox;
 mod lease;
+mod liveness;
 mod migrate;
 mod options;
 mod outbox;

@@ -29,6 +29,7 @@ use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_o
 use crate::executor::{Database, Durability, OutboxExecutor};
 use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
+use crate::outbox_takeover::RelayTakeover;
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use statements::Statements;
@@ -60,6 +61,7 @@ pub struct SqliteOutbox {
     inbox: SqliteInbox,
     sql: Arc<Statements>,
     scheduler: Arc<Scheduler>,
+    takeover: Arc<RelayTakeover>,
     claims: Arc<ClaimState<String>>,
 }
 
@@ -121,7 +123,7 @@ impl SqliteOutbox {
 
     pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
         let sql = Arc::new(Statements::new(&inbox.0.options));
-        Self { inbox, sql, scheduler: Arc::default(), claims: Arc::default() }
+        Self { inbox, sql, scheduler: Arc::default(), takeover: Arc::default(), claims: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.
@@ -164,7 +166,9 @@ impl_outbox_store!(
             let mut poll = *wanted;
             poll.is_poll = true;
             // The write lock already keeps moves apart.
-            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, "true", &poll).await? {
+            if !outbox_poll::prepare_claim(&self.inbox, &self.scheduler, &self.takeover, "true", &poll)
+                .await?
+            {
                 return self.inbox.expect_same_file("claiming events").await.map(|()| Vec::new());
             }
             outbox_claim::claim(self, &self.claims, token, lease, wanted).await

@@ -11,7 +11,6 @@ use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_outbox::driver::{ClaimRequest, Token, Unsent, Verdict};
 use aftercommit_outbox::{Orders, OutboxStore as _, Relay};
 use aftercommit_sql::PgInbox;
-use aftercommit_sql::driver::PgNotifier;
 use sqlx::PgConnection;
 use sqlx::postgres::PgListener;
 use test_servers::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
@@ -177,15 +176,13 @@ async fn private_server_is_listened_to_after_a_restart_but_not_through_a_pooler(
     expect_published(&broker, 1).await;
     relay.until(async {}).await.unwrap();
 
-    let notifier = PgNotifier::new("public", "outbox_events");
-    within(HOUR / 60, "the listener to end", notifier.listen(pooled.pool(), &|_| {})).await;
-    assert!(
-        sqlx::raw_sql("SELECT pg_listening_channels()").fetch_all(pooled.pool()).await.unwrap().is_empty()
-    );
     let relay = Relay::new(pooled.outbox()).start(Arc::new(broker.connect())).await.unwrap();
     for events in 2..=3 {
         direct.append(&[event(&events.to_string())]).await;
         expect_published(&broker, events).await;
     }
+    let session_state =
+        "SELECT pg_listening_channels() UNION ALL SELECT locktype FROM pg_locks WHERE locktype = 'advisory'";
+    assert!(sqlx::raw_sql(session_state).fetch_all(pooled.pool()).await.unwrap().is_empty());
     relay.until(async {}).await.unwrap();
 }

@@ -1,14 +1,16 @@
 //! The broker in PostgreSQL, beyond the contract suite.
 
+mod moving;
 mod private_server;
+mod publishing;
+mod takeover;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 use aftercommit_core::{
-    Broker as _, Delivery, Destination, Message, Outgoing, PublishError, Publisher, SettleError, Severity,
-    Source, SourceState, Subscription,
+    Broker as _, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Severity, Source,
+    SourceState, Subscription,
 };
 use aftercommit_sql::pgqueue::{Config, PgQueue};
 use futures_util::future::{join_all, try_join_all};
@@ -107,31 +109,19 @@ async fn nothing_but_a_declaration_creates_the_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ordered_source_takes_over_all_leases_of_another_or_none() {
+async fn tables_of_the_first_release_gain_owners_and_keep_their_messages() {
     let sandbox = shared_sandbox().await;
-    // The first source does not renew its leases during the test.
-    let queue = declared(&sandbox, "visibility=3600").await;
-    publish(&*queue.publisher().await.unwrap(), 0..5).await;
-    let mut first = queue.source(&orders()).await.unwrap();
-    let held = take(&mut first, 3).await;
-    let mut second = connect_to(&sandbox, "").await.source(&orders()).await.unwrap();
-    let expire = |count| {
-        format!(
-            "UPDATE {{s}}.aftercommit_queue_messages SET visible_at = now() WHERE position IN \
-             (SELECT position FROM {{s}}.aftercommit_queue_messages ORDER BY position LIMIT {count})"
-        )
-    };
-    sandbox.execute(&expire(2)).await.unwrap();
-    for source in [&mut first, &mut second] {
-        let early = tokio::time::timeout(Duration::from_millis(300), source.recv(1)).await;
-        assert!(early.is_err(), "a message overtook a lease");
-    }
-    sandbox.execute(&expire(3)).await.unwrap();
-    assert_eq!(consume(&mut second, 1).await, [0]);
-    for delivery in held {
-        assert!(matches!(ack(delivery).await, Err(SettleError::Lost { .. })));
-    }
-    assert_eq!(consume(&mut second, 4).await, [1, 2, 3, 4]);
+    let queue = declared(&sandbox, "").await;
+    let as_released = "ALTER TABLE {s}.aftercommit_queue_queues DROP owner, DROP owned_until, DROP prefetch";
+    sandbox.execute(as_released).await.unwrap();
+    publish(&*queue.publisher().await.unwrap(), 0..2).await;
+    let mut without_migration = orders();
+    without_migration.migrates_broker = false;
+    let refusal = queue.declare(&without_migration).await.unwrap_err().to_string();
+    assert!(refusal.contains("earlier release") && refusal.contains("aftercommit migrate"), "{refusal}");
+    assert!(queue.migrate().await.unwrap());
+    assert!(!queue.migrate().await.unwrap());
+    assert_eq!(consume(&mut queue.source(&orders()).await.unwrap(), 2).await, [0, 1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

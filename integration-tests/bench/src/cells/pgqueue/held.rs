@@ -26,7 +26,7 @@ pub(crate) async fn beside_snapshot(target: &Target, options: &Options) -> Resul
         if is_held {
             held.fill_and_drain(SMALL_BATCH, messages).await
         } else {
-            rate_when_new(target, SMALL_BATCH, messages).await
+            rate_when_new(target, SMALL_BATCH, messages, 0).await
         }
     };
     let rates = compare_rates(options.rounds, &title, [true, false], rate).await?;

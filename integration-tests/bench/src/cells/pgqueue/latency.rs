@@ -35,7 +35,7 @@ pub(crate) async fn slow_stream(target: &Target, options: &Options) -> Result<Ro
     };
     let medians = compare(options.rounds, TITLE, Unit::Milliseconds, [true, false], median).await?;
     let note = format!("pgmq {}: unthrottled notifications; {samples} samples per run", script.version);
-    Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &medians, Some(2.0), Some(0.5)) })
+    Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &medians, Some(1.1), Some(0.5)) })
 }
 
 async fn through_pgqueue(target: &Target, messages: u32) -> Result<f64> {

@@ -1,6 +1,7 @@
 //! The rates at which the PostgreSQL broker and pgmq drain a backlog.
 //!
 //! - `pgqueue-one`: 6,000 messages, each with one `INSERT` in its own transaction. 8 lanes, with 16 connections in all.
+//! - `pgqueue-ordered`: the same with 1,000 keys, each of which keeps its order.
 //! - `pgqueue-set`: 60,000 messages, with one `INSERT` per batch. 4 lanes with batches of 1,000, and 12 connections in all.
 //!
 //! pgmq may use as many connections, all for workers. Before the rounds, it runs once with each of its settings, which also warms
@@ -15,12 +16,15 @@ use crate::rounds::compare_rates;
 use crate::target::Target;
 
 const BATCH: usize = 1000;
+const KEYS: u32 = 1000;
 
-/// What distinguishes the two cells.
+/// What distinguishes the cells.
 struct Comparison {
     title: String,
     handler: Handler,
     messages: u32,
+    /// With none, the messages are unordered.
+    keys: u32,
     /// The numbers of messages per read to try for pgmq.
     reads: [i32; 3],
     required: f64,
@@ -33,9 +37,23 @@ pub(crate) async fn one(target: &Target, options: &Options) -> Result<Row> {
         title: format!("one message per transaction, {} connections ÷ pgmq", handler.connections()),
         handler,
         messages: options.messages,
+        keys: 0,
         reads: [1, 10, 50],
-        required: 0.7,
-        goal: 1.2,
+        required: 1.0,
+        goal: 1.3,
+    };
+    comparison.measure(target, options.rounds).await
+}
+
+pub(crate) async fn ordered(target: &Target, options: &Options) -> Result<Row> {
+    let comparison = Comparison {
+        title: format!("ordered backlog of {KEYS} keys ÷ pgmq's grouped read"),
+        handler: Handler::Single,
+        messages: options.messages,
+        keys: KEYS,
+        reads: [10, 50, 125],
+        required: 2.0,
+        goal: 5.0,
     };
     comparison.measure(target, options.rounds).await
 }
@@ -45,9 +63,10 @@ pub(crate) async fn set(target: &Target, options: &Options) -> Result<Row> {
         title: format!("batch handler with batches of {BATCH} ÷ pgmq's best setting"),
         handler: Handler::Batch(BATCH),
         messages: options.messages.saturating_mul(10),
+        keys: 0,
         reads: [100, 500, 2_000],
         required: 1.0,
-        goal: 3.0,
+        goal: 2.0,
     };
     comparison.measure(target, options.rounds).await
 }
@@ -58,7 +77,7 @@ impl Comparison {
         let best = self.best_setting(target, &script).await?;
         let rate = async |is_aftercommit: bool| {
             if is_aftercommit {
-                rate_when_new(target, self.handler, self.messages).await
+                rate_when_new(target, self.handler, self.messages, self.keys).await
             } else {
                 self.pgmq_rate(target, &script, best).await
             }
@@ -74,7 +93,7 @@ impl Comparison {
         // Fewer workers can be faster, because they contend less for the head of the queue.
         for connections in [self.handler.lanes(), self.handler.connections()] {
             for read in self.reads {
-                let setting = Setting { connections, read, is_batched };
+                let setting = Setting { connections, read, is_batched, is_grouped: self.keys > 0 };
                 let rate = self.pgmq_rate(target, script, setting).await?;
                 eprintln!("pgmq with {}: {rate:.0}/s", describe(setting));
                 trials.push((setting, rate));
@@ -86,7 +105,7 @@ impl Comparison {
 
     async fn pgmq_rate(&self, target: &Target, script: &Script, setting: Setting) -> Result<f64> {
         let pgmq = Pgmq::create(target, script).await?;
-        pgmq.fill(self.messages).await?;
+        pgmq.fill(self.messages, self.keys).await?;
         let took = pgmq.drain(setting).await?;
         pgmq.database.verify_effects(self.messages).await?;
         pgmq.database.remove().await?;

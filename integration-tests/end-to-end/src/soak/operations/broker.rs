@@ -22,7 +22,9 @@ pub(crate) struct OrderedBroker {
 
 impl OrderedBroker {
     pub(crate) async fn start(product: Product, stores_failures: bool) -> Self {
-        let server = PrivateBroker::start(product, "").await;
+        // PostgreSQL then flushes an acknowledgement late, so that a crash undoes it.
+        let settings = if product == Product::PgQueue { "wal_writer_delay = 10s" } else { "" };
+        let server = PrivateBroker::start(product, settings).await;
         let mode = match product {
             Product::RabbitMq | Product::Kafka | Product::PgQueue => "",
             Product::Pulsar => "&subscription_type=failover",
@@ -36,6 +38,29 @@ impl OrderedBroker {
 
     pub(super) fn stores_failures(&self) -> bool {
         self.failures == FailureStorage::Database
+    }
+
+    pub(super) fn can_crash(&self) -> bool {
+        self.product == Product::PgQueue
+    }
+
+    /// Starts one with the same settings.
+    pub(super) async fn another(&self) -> Self {
+        Self::start(self.product, self.stores_failures()).await
+    }
+
+    /// Kills PostgreSQL and starts it again. Returns how many more messages it then has.
+    pub(super) async fn crash(&self) -> u64 {
+        let Node::PgQueue(node) = &self.server.node else { panic!("only PostgreSQL is crashed") };
+        let crash = node.call(|node| {
+            let count = || node.sql("SELECT count(*) FROM aftercommit_queue_messages");
+            let before = count()?;
+            node.kill()?;
+            node.start_again()?;
+            Ok([before, count()?])
+        });
+        let [before, after] = crash.await.map(|count| count.trim().parse::<u64>().expect("a count"));
+        after.saturating_sub(before)
     }
 
     /// Creates a source, and returns a publisher that bypasses the proxy.
@@ -76,8 +101,8 @@ impl OrderedBroker {
     pub(super) const fn failure_detection(&self) -> Duration {
         Duration::from_secs(match self.product {
             Product::RabbitMq | Product::Pulsar => 0,
-            Product::Kafka => 10,
-            Product::RocketMq | Product::PgQueue => 30,
+            Product::Kafka | Product::PgQueue => 10,
+            Product::RocketMq => 30,
         })
     }
 

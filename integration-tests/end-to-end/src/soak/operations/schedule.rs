@@ -14,6 +14,8 @@ pub(super) enum Step {
     Kill,
     /// Kills the database server, and starts it again.
     KillDatabase,
+    /// Kills the broker, and starts it again.
+    CrashBroker,
     /// One key's handler becomes slow, or fast again.
     SlowKey(bool),
     /// Every handler call fails for some time.
@@ -23,7 +25,7 @@ pub(super) enum Step {
 }
 
 /// Every kind of step, in an order that the seed determines.
-pub(super) fn steps(seed: u64) -> Vec<Step> {
+pub(super) fn steps(seed: u64, crashes_broker: bool) -> Vec<Step> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut steps = vec![
         Step::Deploy { surge: false },
@@ -41,5 +43,8 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
     steps.insert(random.random_range(from + 2..=steps.len()), Step::SlowKey(false));
     steps.insert(from, Step::SlowKey(true));
     steps.insert(random.random_range(0..=steps.len()), Step::KillDatabase);
+    for _ in 0..if crashes_broker { 2 } else { 0 } {
+        steps.insert(random.random_range(0..=steps.len()), Step::CrashBroker);
+    }
     steps
 }

@@ -20,12 +20,16 @@ use super::{DUE, MySqlOutbox};
 use crate::executor::{Executor as _, Row, list};
 use crate::outbox_claim::{Cursor, Found, Window, WindowStore};
 use crate::outbox_poll::selected;
-use crate::outbox_row::{EventRow as _, claimed};
+use crate::outbox_row::{EventRow as _, measured};
+use crate::outbox_size::Sizes;
 
 const CALL: &str = "claiming events";
 
-const COLUMNS: &str = "next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
-    schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at";
+/// Those besides the columns of [`SIZES`].
+const COLUMNS: &str =
+    "next_attempt_at, position, event_id, sequence, attempts, claims, aggregate_id, occurred_at";
+
+const SIZES: Sizes = Sizes { payload: "payload_size", zero: "0", json_to_text: "" };
 
 #[derive(Clone)]
 struct Queue {
@@ -78,7 +82,7 @@ struct Claim<'a> {
     wanted: &'a ClaimRequest<'a>,
     /// The positions of the locked events that are within the limits.
     taken: Vec<i64>,
-    /// The size of their payloads.
+    /// Their size.
     bytes: u64,
 }
 
@@ -108,8 +112,9 @@ impl Claim<'_> {
         condition: &str,
     ) -> Result<HashMap<i64, u64>, StoreError> {
         let sql = format!(
-            "SELECT position, payload_size FROM {{events}} FORCE INDEX (PRIMARY) WHERE position IN ({}) AND {condition} \
+            "SELECT position, {} FROM {{events}} FORCE INDEX (PRIMARY) WHERE position IN ({}) AND {condition} \
              FOR UPDATE SKIP LOCKED",
+            SIZES.total(),
             list(positions)
         );
         Ok(self.run(&sql).await?.iter().filter_map(|row| Some((row.int(0)?, row.count(1)))).collect())
@@ -336,9 +341,10 @@ impl WindowStore for MySqlOutbox {
         let taken = format!("WHERE position IN ({})", list(&claim.taken));
         let sql = format!(
             "UPDATE {events} SET status = 'processing', claim_token = {}, locked_until = {}, claims = least(claims, 2147483646) + 1 {taken}; \
-             SELECT {COLUMNS} FROM {events} {taken}",
+             SELECT {COLUMNS}, {} FROM {events} {taken}",
             text(token.as_str()),
-            DIALECT.clock.after(lease)
+            DIALECT.clock.after(lease),
+            SIZES.columns(&wanted.max_payload.to_string())
         );
         let rows = if claim.taken.is_empty() {
             claim.session.write_and_commit(CALL, NO_OP).await?
@@ -346,7 +352,7 @@ impl WindowStore for MySqlOutbox {
             self.commit_durably(&mut claim.session, CALL, &sql).await?
         };
         let read = |row: &MySqlRow| {
-            let (position, event) = claimed(row)?;
+            let (position, event) = measured(row, wanted.max_payload)?;
             Ok(((row.time("next_attempt_at")?.unwrap_or(OffsetDateTime::UNIX_EPOCH), position), event))
         };
         let events = rows.iter().map(read).collect::<Result<_, _>>();

@@ -5,31 +5,64 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::driver::{ClaimRequest, Token};
 use async_trait::async_trait;
+use sqlx::SqlStr;
+use sqlx::postgres::{PgArguments, PgRow, Postgres};
+use sqlx::query::Query;
 use time::OffsetDateTime;
 
 use super::super::fault;
 use super::{PgOutbox, row};
 use crate::outbox_claim::{Found, Window, WindowStore};
 
-#[async_trait]
-impl WindowStore for PgOutbox {
-    type Time = OffsetDateTime;
+const CALL: &str = "claiming events";
 
-    async fn claim_window(
+/// A run of `claim.sql`.
+pub(super) struct Search<'a> {
+    pub(super) query: Query<'a, Postgres, PgArguments>,
+    pub(super) outcome: Outcome,
+}
+
+/// Reads the rows of a [`Search`].
+pub(super) struct Outcome {
+    started: Instant,
+    may_search: bool,
+}
+
+impl Outcome {
+    /// Returns the events, and remembers the heads.
+    pub(super) fn record(
+        self,
+        outbox: &PgOutbox,
+        rows: &[PgRow],
+        wanted: &ClaimRequest<'_>,
+    ) -> Result<row::Claim, StoreError> {
+        let (claim, heads) = row::claim(rows, wanted.max_payload)
+            .map_err(|source| fault::error(Fault::Schema, CALL, source))?;
+        let events = &claim.found.events;
+        let bytes: usize = events.iter().map(|(_, event)| event.size).sum();
+        outbox.heads.record(heads, events.len() >= wanted.limit || bytes >= wanted.bytes, Instant::now());
+        if self.may_search && claim.found.end.is_some() {
+            outbox.heads.record_search(self.started, self.started.elapsed());
+        }
+        Ok(claim)
+    }
+}
+
+impl PgOutbox {
+    pub(super) fn search<'a>(
         &self,
+        sql: SqlStr,
         token: &Token,
         lease: Duration,
         wanted: &ClaimRequest<'_>,
         window: &Window<OffsetDateTime>,
-    ) -> Result<Found<OffsetDateTime>, StoreError> {
-        const CALL: &str = "claiming events";
+    ) -> Search<'a> {
         let ones = || wanted.destinations.ones();
-        let installed = self.inbox.installation().await?;
         let started = Instant::now();
         let (aggregates, destinations, kinds, anchors, heads, verified, horizons) =
             self.heads.columns(started);
         let may_search = self.heads.may_search(started);
-        let query = sqlx::query(installed.outbox.claim.clone())
+        let query = sqlx::query(sql)
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(i64::try_from(wanted.limit).unwrap_or(i64::MAX))
@@ -54,16 +87,26 @@ impl WindowStore for PgOutbox {
             .bind(verified)
             .bind(horizons)
             .bind(may_search)
+            .bind(i64::try_from(wanted.max_payload).unwrap_or(i64::MAX))
             .persistent(self.inbox.options().named_statements);
+        Search { query, outcome: Outcome { started, may_search } }
+    }
+}
+
+#[async_trait]
+impl WindowStore for PgOutbox {
+    type Time = OffsetDateTime;
+
+    async fn claim_window(
+        &self,
+        token: &Token,
+        lease: Duration,
+        wanted: &ClaimRequest<'_>,
+        window: &Window<OffsetDateTime>,
+    ) -> Result<Found<OffsetDateTime>, StoreError> {
+        let sql = self.inbox.installation().await?.outbox.claim.clone();
+        let Search { query, outcome } = self.search(sql, token, lease, wanted, window);
         let rows = self.run_durably(CALL, query).await?;
-        let row::Claim { found, heads } =
-            row::claim(&rows).map_err(|source| fault::error(Fault::Schema, CALL, source))?;
-        let bytes: usize =
-            found.events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
-        self.heads.record(heads, found.events.len() >= wanted.limit || bytes >= wanted.bytes, Instant::now());
-        if may_search && found.end.is_some() {
-            self.heads.record_search(started, started.elapsed());
-        }
-        Ok(found)
+        Ok(outcome.record(self, &rows, wanted)?.found)
     }
 }

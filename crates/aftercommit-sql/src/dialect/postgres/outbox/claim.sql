@@ -83,17 +83,13 @@ locked AS (
         FOR UPDATE SKIP LOCKED) AS e
     WHERE q.by_sequence IS NOT NULL),
 limited AS MATERIALIZED (SELECT * FROM locked LIMIT $3),
-claimed AS (
-    UPDATE {events} SET status = 'processing', claim_token = $1, locked_until = now() + make_interval(secs => $2),
-    claims = least(claims, 2147483646) + 1
-    WHERE ctid = ANY (ARRAY(SELECT place FROM (
-        SELECT place, sum(size) OVER (ROWS UNBOUNDED PRECEDING) - size AS ahead FROM limited) AS summed WHERE ahead < $13))
-    RETURNING next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type,
-    schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, occurred_at)
+within_bytes AS (
+    SELECT place FROM (SELECT place, sum(size) OVER (ROWS UNBOUNDED PRECEDING) - size AS ahead FROM limited) AS summed WHERE ahead < $13),
+claimed AS ({take})
 SELECT * FROM claimed
 UNION ALL
 SELECT verified_at, key, NULL, coalesce(horizon, (SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint)), by_sequence::int, NULL,
-    destination, NULL, NULL, NULL, aggregate_id, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM limited WHERE is_remembered
+    aggregate_id, NULL, destination, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM limited WHERE is_remembered
 UNION ALL
-SELECT *, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM window_end
+SELECT *, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM window_end
 WHERE (SELECT count(*) < $3 OR count(by_sequence) > 0 FROM limited)

@@ -2,6 +2,19 @@
 
 use super::heads::{MAX_AGE, MIN_KEY};
 use crate::outbox_claim::BEFORE_ALL;
+use crate::outbox_size::Sizes;
+
+const SIZES: Sizes =
+    Sizes { payload: "octet_length(payload)::bigint", zero: "0::bigint", json_to_text: "::text" };
+
+/// What a claim does with the events that it has locked.
+pub(super) const LEASE: &str = "UPDATE {events} SET status = 'processing', claim_token = $1, \
+    locked_until = now() + make_interval(secs => $2), claims = least(claims, 2147483646) + 1 \
+    WHERE ctid = ANY (ARRAY(TABLE within_bytes)) RETURNING {columns}";
+
+/// The same for a move.
+#[cfg(feature = "pgqueue")]
+pub(super) const LOCK: &str = "SELECT {columns} FROM {events} WHERE ctid = ANY (ARRAY(TABLE within_bytes))";
 
 /// What follows FROM in a query for those events of the queue `q` that have a higher sequence.
 const SEQUENCED: &str =
@@ -25,7 +38,7 @@ const FOLLOWING: &str = "ARRAY(SELECT ctid FROM ((SELECT ctid, sequence, \
 /// Rows are reached by `ctid`, so no plan scans the whole table, however wrong its estimates. `IS TRUE` hides the rechecks from the
 /// planner: with the statistics of a drained outbox, it would take the index of due events for empty and read all of it.
 /// Likewise, ordering by a range of one destination rules out the unique index of sequences, which also holds published events.
-const PARTS: [(&str, &str); 12] = [
+const PARTS: [(&str, &str); 11] = [
     // Whether the last full lookup of `q` saw the event as due. Transaction ids in rows wrap around at 2^32.
     (
         "{was_due}",
@@ -45,8 +58,6 @@ const PARTS: [(&str, &str); 12] = [
         "{locked}",
         "ctid AS place, aggregate_id, destination, coalesce(sequence, position) AS key, {size} AS size",
     ),
-    // It does not read the payload.
-    ("{size}", "coalesce(octet_length(payload), 0)"),
     (
         "{filters}",
         "$9 = ((destination, routing_key) IN (SELECT * FROM unnest($10::text[], $11::text[])) \
@@ -62,17 +73,23 @@ fn lookup(sql: &str, sequence: &str, position: &str) -> String {
         .replace("{by position}", &UNSEQUENCED.replace("{position}", position))
 }
 
-pub(super) fn template() -> String {
+/// `take` is [`LEASE`] or `LOCK`. `max_payload` is an expression.
+pub(super) fn template(take: &str, max_payload: &str) -> String {
+    let columns = format!(
+        "next_attempt_at, position, event_id, sequence, attempts, claims, aggregate_id, occurred_at, {}",
+        SIZES.columns(max_payload)
+    );
     let from_anchor = lookup(
         NEXT,
         "CASE WHEN q.by_sequence THEN q.anchor - 1 ELSE {before_all} END",
         "CASE WHEN q.by_sequence THEN {before_all} ELSE q.anchor - 1 END",
     );
     let sql = include_str!("claim.sql")
+        .replace("{take}", &take.replace("{columns}", &columns))
         .replace("{head}", &lookup(NEXT, BEFORE_ALL, BEFORE_ALL))
         .replace("{head from anchor}", &from_anchor)
         .replace("{following}", &lookup(FOLLOWING, "q.last_sequence", "q.last_position"))
         .replace("{max_age}", &MAX_AGE.as_secs().to_string())
         .replace("{min_key}", &MIN_KEY.to_string());
-    PARTS.iter().fold(sql, |sql, (name, part)| sql.replace(name, part))
+    PARTS.iter().fold(sql, |sql, (name, part)| sql.replace(name, part)).replace("{size}", &SIZES.total())
 }

@@ -48,21 +48,22 @@ impl UnconfirmedCommits {
 }
 
 impl PgOutbox {
+    /// Opens a session once the relay's earlier commits are confirmed.
+    pub(super) async fn open_confirmed(&self) -> Result<PgSession, StoreError> {
+        let mut session = self.inbox.open_in_turn().await?;
+        self.unconfirmed.confirm(&mut session).await?;
+        Ok(session)
+    }
+
     /// Runs a statement of the relay in its own transaction. It must return a row if it changes one.
     pub(super) async fn run_durably(
         &self,
         call: &'static str,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
-        let mut session = self.inbox.open_in_turn().await?;
-        self.unconfirmed.confirm(&mut session).await?;
+        let mut session = self.open_confirmed().await?;
         let begin = session.installed.outbox.begin_durable.clone();
-        let rows = run(&mut session, call, begin, query, &self.unconfirmed).await?;
-        if rows.is_empty() {
-            // An empty claim must not report a recovery from another lane's failure.
-            self.unconfirmed.confirm(&mut session).await?;
-        }
-        Ok(rows)
+        run(&mut session, call, begin, query, &self.unconfirmed).await
     }
 
     /// The same for an operator, whose role may lack the INSERT privilege for confirming an earlier commit.
@@ -85,37 +86,71 @@ async fn run(
     query: Query<'_, Postgres, PgArguments>,
     unconfirmed: &UnconfirmedCommits,
 ) -> Result<Vec<PgRow>, StoreError> {
-    let limit = session.start_call();
-    let conn = session.conn();
-    let response = with_timeout(limit, async {
-        let has_standbys = sqlx::raw_sql(begin).execute(&mut *conn).await?.rows_affected() > 0;
-        Ok((has_standbys, query.fetch_all(conn).await?))
-    })
-    .await;
-    let (has_standbys, rows) = session.finish_call(call, response, fault::of_statement, Phase::Open)?;
-    let will_wait = has_standbys && !rows.is_empty();
-    let lock =
-        if will_wait { limit_waiters(&session.installed.outbox.waiter_key) + "; " } else { String::new() };
-    let sql = AssertSqlSafe(format!("{lock}{}; COMMIT", session.durability_check()));
-    let response =
-        with_timeout(session.start_call(), proof::run_to_commit(session.conn(), sql, &mut Vec::new())).await;
-    let confirmed = match response {
-        Err(source) if proof::Violation::of(&source) == Some(proof::Violation::NotDurable) => {
-            return Err(StoreError::new(Fault::Unsafe, proof::LOWERED_BY_OPERATOR));
-        }
-        // The wait timed out or was ended, or earlier commits that still wait hold the lock.
-        Err(source) if will_wait && fault::of_commit(&source) != Fault::Refused => {
-            Err(StoreError::new(Fault::Unavailable, UNCONFIRMED).with_source(source))
-        }
-        response => {
-            let warned = session.finish_call(call, response, fault::of_statement, Phase::Idle)?;
-            if warned == Warned::No || rows.is_empty() { Ok(()) } else { wait_for_standbys(session).await }
-        }
-    };
-    if confirmed.is_err() {
-        unconfirmed.all.fetch_add(1, Relaxed);
+    let (transaction, rows) = Transaction::begin(session, call, begin, query).await?;
+    transaction.commit(session, !rows.is_empty(), unconfirmed).await?;
+    Ok(rows)
+}
+
+/// An open transaction whose commit is to be confirmed.
+pub(super) struct Transaction {
+    call: &'static str,
+    has_standbys: bool,
+}
+
+impl Transaction {
+    /// Runs `begin`, which returns a row if there are synchronous standbys, and the first statement.
+    pub(super) async fn begin(
+        session: &mut PgSession,
+        call: &'static str,
+        begin: SqlStr,
+        query: Query<'_, Postgres, PgArguments>,
+    ) -> Result<(Self, Vec<PgRow>), StoreError> {
+        let limit = session.start_call();
+        let conn = session.conn();
+        let response = with_timeout(limit, async {
+            let has_standbys = sqlx::raw_sql(begin).execute(&mut *conn).await?.rows_affected() > 0;
+            Ok((Self { call, has_standbys }, query.fetch_all(conn).await?))
+        })
+        .await;
+        session.finish_call(call, response, fault::of_statement, Phase::Open)
     }
-    confirmed.map(|()| rows)
+
+    pub(super) async fn commit(
+        self,
+        session: &mut PgSession,
+        has_changes: bool,
+        unconfirmed: &UnconfirmedCommits,
+    ) -> Result<(), StoreError> {
+        let will_wait = self.has_standbys && has_changes;
+        let lock = if will_wait {
+            limit_waiters(&session.installed.outbox.waiter_key) + "; "
+        } else {
+            String::new()
+        };
+        let sql = AssertSqlSafe(format!("{lock}{}; COMMIT", session.durability_check()));
+        let response =
+            with_timeout(session.start_call(), proof::run_to_commit(session.conn(), sql, &mut Vec::new()))
+                .await;
+        let confirmed = match response {
+            Err(source) if proof::Violation::of(&source) == Some(proof::Violation::NotDurable) => {
+                return Err(StoreError::new(Fault::Unsafe, proof::LOWERED_BY_OPERATOR));
+            }
+            // The wait timed out or was ended, or earlier commits that still wait hold the lock.
+            Err(source) if will_wait && fault::of_commit(&source) != Fault::Refused => {
+                Err(StoreError::new(Fault::Unavailable, UNCONFIRMED).with_source(source))
+            }
+            response => {
+                let warned = session.finish_call(self.call, response, fault::of_statement, Phase::Idle)?;
+                if warned == Warned::No || !has_changes { Ok(()) } else { wait_for_standbys(session).await }
+            }
+        };
+        if confirmed.is_err() {
+            unconfirmed.all.fetch_add(1, Relaxed);
+        }
+        confirmed?;
+        // An empty claim must not report a recovery from another lane's failure.
+        if has_changes { Ok(()) } else { unconfirmed.confirm(session).await }
+    }
 }
 
 async fn wait_for_standbys(session: &mut PgSession) -> Result<(), StoreError> {

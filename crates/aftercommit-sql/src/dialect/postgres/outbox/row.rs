@@ -8,17 +8,19 @@ use sqlx::{Column, Row};
 use time::OffsetDateTime;
 
 use super::heads::{Head, Queue};
-use crate::outbox_claim::{Cursor, Found};
+use crate::outbox_claim::Found;
+use crate::outbox_size::Size;
 use crate::row::headers;
 
-/// The result of `claim.sql`.
+/// The events of `claim.sql`.
 pub(super) struct Claim {
     pub(super) found: Found<OffsetDateTime>,
-    pub(super) heads: Vec<(Queue, Head)>,
+    /// Of each event.
+    pub(super) sizes: Vec<Size>,
 }
 
 /// The events come first. The other rows reuse their columns: the heads have an aggregate, and the window's end has none.
-pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
+pub(super) fn claim(rows: &[PgRow], max_payload: usize) -> Result<(Claim, Vec<(Queue, Head)>), sqlx::Error> {
     let is_event = |row: &PgRow| !matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None));
     let (events, others) = rows.split_at(rows.partition_point(is_event));
     let mut heads = Vec::new();
@@ -36,12 +38,17 @@ pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
             end = Some((time, key));
         }
     }
-    Ok(Claim { found: Found { events: read_all(events)?, end }, heads })
+    let mut claim = read_all(events, max_payload)?;
+    claim.found.end = end;
+    Ok((claim, heads))
 }
 
 /// Decodes rows that have the same columns. Looking them up by name for each row would cost more than decoding them.
-fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sqlx::Error> {
-    let Some(first) = rows.first() else { return Ok(Vec::new()) };
+fn read_all(rows: &[PgRow], max_payload: usize) -> Result<Claim, sqlx::Error> {
+    // Collecting results would grow the vectors step by step.
+    let found = Found { events: Vec::with_capacity(rows.len()), end: None };
+    let mut claim = Claim { found, sizes: Vec::with_capacity(rows.len()) };
+    let Some(first) = rows.first() else { return Ok(claim) };
     let at = |name| first.try_column(name).map(Column::ordinal);
     let event_type = at("event_type")?;
     let schema_version = at("schema_version")?;
@@ -61,7 +68,9 @@ fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sq
     let claims = at("claims")?;
     let due = at("next_attempt_at")?;
     let position = at("position")?;
-    let read = |row: &PgRow| -> Result<_, sqlx::Error> {
+    let payload_size = at("payload_size")?;
+    let metadata_size = at("metadata_size")?;
+    for row in rows {
         let mut message = Message::default();
         message.event_type = row.try_get(event_type)?;
         message.schema_version = row.try_get(schema_version)?;
@@ -78,14 +87,12 @@ fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sq
         event.sequence = row.try_get(sequence)?;
         event.attempts = row.try_get::<i32, _>(attempts)?.unsigned_abs();
         event.claims = row.try_get::<i32, _>(claims)?.unsigned_abs();
-        Ok(((row.try_get(due)?, row.try_get(position)?), event))
-    };
-    // Collecting results would grow the vector step by step.
-    let mut events = Vec::with_capacity(rows.len());
-    for row in rows {
-        events.push(read(row)?);
+        let size = Size::new(row.try_get(payload_size)?, row.try_get(metadata_size)?);
+        size.record_in(&mut event, max_payload);
+        claim.sizes.push(size);
+        claim.found.events.push(((row.try_get(due)?, row.try_get(position)?), event));
     }
-    Ok(events)
+    Ok(claim)
 }
 
 pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {

@@ -5,7 +5,7 @@ use sqlx::SqlStr;
 use super::super::options::PgInboxOptions;
 use super::super::prepared::Literal;
 use super::super::proof::HAS_STANDBYS;
-use super::super::statements::{begin_durable, begin_unsynced};
+use super::super::statements::{applies, timeouts};
 use super::claim_sql;
 use crate::names::{Tables, shared_sql};
 use crate::outbox_sql::{Backend, OutboxSql};
@@ -26,7 +26,12 @@ pub(in super::super) struct Statements {
     pub(super) cancel: SqlStr,
     pub(super) find: SqlStr,
     pub(super) scheduler_lock: String,
+    /// The key of the advisory lock that each move shares.
+    pub(super) moves_key: String,
     pub(super) claim: SqlStr,
+    /// Like `claim`, but it only locks the events, and returns no payload.
+    #[cfg(feature = "pgqueue")]
+    pub(super) lock: SqlStr,
     pub(super) renew: SqlStr,
     pub(super) complete: SqlStr,
     pub(super) put_back: SqlStr,
@@ -75,8 +80,24 @@ const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT event_id FROM {events} \
 /// Forces the index plan. A plan made for an empty outbox keeps scanning the whole table until the next ANALYZE: two
 /// seconds per claim at 40,000 events. Disabling plan types inflates the estimated cost, which would trigger seconds of
 /// JIT compilation.
-const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCAL enable_seqscan = off; \
-    SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
+const BY_INDEX: [(&str, &str); 6] = [
+    ("plan_cache_mode", "force_generic_plan"),
+    ("enable_seqscan", "off"),
+    ("enable_hashjoin", "off"),
+    ("enable_mergejoin", "off"),
+    ("enable_sort", "off"),
+    ("jit", "off"),
+];
+
+/// Begins a transaction, and returns a row if `condition` holds.
+fn begin(options: &PgInboxOptions, further: &[(&'static str, &str)], condition: &str) -> SqlStr {
+    let timeouts = timeouts(options).map(|(name, millis)| (name, millis.to_string()));
+    let others = BY_INDEX.iter().chain(further).map(|(name, value)| (*name, (*value).to_owned()));
+    let settings = applies(timeouts.into_iter().chain(others));
+    shared_sql(format!(
+        "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT WHERE CASE WHEN {settings} THEN false ELSE {condition} END"
+    ))
+}
 
 impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
@@ -88,13 +109,12 @@ impl Statements {
         let schedule = insert("{scheduled}", "not_before", "$15::text::timestamptz");
         let if_appended = repeated::clause(Backend::Postgres, Target::Events, "{events}");
         let if_scheduled = repeated::clause(Backend::Postgres, Target::Scheduled, "{scheduled}");
-        let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
+        let lock_key = |table| {
+            format!("hashtextextended({}, 0)", Literal::text(&format!("aftercommit {table}")).into_sql())
+        };
         Self {
-            begin_unsynced: by_index(&begin_unsynced(options)),
-            begin_durable: shared_sql(format!(
-                "{}; {BY_INDEX}; SELECT WHERE {HAS_STANDBYS}",
-                begin_durable(options)
-            )),
+            begin_unsynced: begin(options, &[("synchronous_commit", "off")], "false"),
+            begin_durable: begin(options, &[], HAS_STANDBYS),
             waiter_key: format!("({})::regclass", Literal::text(&tables.events).into_sql()),
             append: sql(&append),
             schedule: sql(&schedule),
@@ -102,11 +122,11 @@ impl Statements {
             schedule_repeated: sql(&format!("{schedule}{if_scheduled}")),
             cancel: shared_sql(OutboxSql::for_tables(Backend::Postgres, tables).cancel),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ANY ($1::text[])"),
-            scheduler_lock: format!(
-                "(SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0)))",
-                Literal::text(&format!("aftercommit {}", tables.scheduled)).into_sql()
-            ),
-            claim: sql(&claim_sql::template()),
+            scheduler_lock: format!("(SELECT pg_try_advisory_xact_lock({}))", lock_key(&tables.scheduled)),
+            moves_key: lock_key(&tables.events),
+            claim: sql(&claim_sql::template(claim_sql::LEASE, "$25")),
+            #[cfg(feature = "pgqueue")]
+            lock: sql(&claim_sql::template(claim_sql::LOCK, "-1")),
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),

@@ -45,6 +45,7 @@ impl WindowStore for SqliteOutbox {
                 .bind(window.after.as_ref().map(|(_, position)| *position))
                 .bind(window.size)
                 .bind(window.min_queues)
+                .bind(i64::try_from(wanted.max_payload).unwrap_or(i64::MAX))
         };
         let queries = vec![query(&self.sql.window_end), query(&self.sql.claim)];
         let rows = standalone::run_all(&mut self.inbox.open().await?, CALL, queries).await?;
@@ -52,7 +53,9 @@ impl WindowStore for SqliteOutbox {
             rows.into_iter().partition(|row| row.try_column("event_id").is_err());
         let (rows, non_utf8): (Vec<_>, Vec<_>) = rows.into_iter().partition(row::has_utf8_keys);
         let read = || {
-            let events = rows.iter().map(|it| Ok((row::cursor(it)?, crate::outbox_row::claimed(it)?.1)));
+            let events = rows
+                .iter()
+                .map(|it| Ok((row::cursor(it)?, crate::outbox_row::measured(it, wanted.max_payload)?.1)));
             let events = events.collect::<Result<_, sqlx::Error>>()?;
             Ok(Found { events, end: end.first().map(row::cursor).transpose()? })
         };

@@ -26,17 +26,16 @@ candidates AS MATERIALIZED (
         GROUP BY aggregate_id, destination)
     ORDER BY rank),
 taken AS (
-    SELECT * FROM (SELECT position AS place, aggregate_id, destination, is_queued, {advance}, coalesce(length(payload), 0) AS size
+    SELECT * FROM (SELECT position AS place, aggregate_id, destination, is_queued, {advance}, {size} AS size
     FROM (SELECT coalesce(place, {next}) AS place, place IS NULL AS is_queued, last_sequence, last_position
         FROM candidates AS q LIMIT -1) AS q
     CROSS JOIN {events} ON position = q.place WHERE {due} AND {filters} AND next_attempt_at > {since} LIMIT ?3)
     UNION ALL
-    SELECT e.position, e.aggregate_id, e.destination, true, {advance}, coalesce(length(e.payload), 0)
+    SELECT e.position, e.aggregate_id, e.destination, true, {advance}, {size of e}
     FROM taken AS q CROSS JOIN {events} AS e ON e.position = {next} WHERE q.is_queued AND {due}
     LIMIT ?3)
 UPDATE {events} SET status = 'processing', claim_token = ?1, claims = claims + 1,
 locked_until = strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '+' || ?2 || ' seconds')
 WHERE position IN (SELECT place FROM (
     SELECT place, sum(size) OVER (ROWS UNBOUNDED PRECEDING) - size AS ahead FROM taken) WHERE ahead < ?10)
-RETURNING next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type,
-schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at
+RETURNING next_attempt_at, position, event_id, sequence, attempts, claims, aggregate_id, occurred_at, {columns}

@@ -1,12 +1,15 @@
 //! Assembles `claim.sql` from its parts.
 
 use crate::outbox_claim::BEFORE_ALL;
+use crate::outbox_size::Sizes;
+
+const SIZES: Sizes = Sizes { payload: "octet_length(payload)", zero: "0", json_to_text: "" };
 
 pub(super) const CLAIM: &str = include_str!("claim.sql");
 
 /// The last event of a full window. It has the parameters of [`CLAIM`].
 pub(super) const WINDOW_END: &str =
-    "SELECT next_attempt_at, position FROM ({window} LIMIT 1 OFFSET ?14 - 1) WHERE ?15 IS NOT NULL";
+    "SELECT next_attempt_at, position FROM ({window} LIMIT 1 OFFSET ?14 - 1) WHERE ?16 IS NOT NULL";
 
 /// The placeholders of both statements, each before those that it contains.
 const PARTS: [(&str, &str); 12] = [
@@ -55,5 +58,9 @@ const PARTS: [(&str, &str); 12] = [
 ];
 
 pub(super) fn template(statement: &str) -> String {
-    PARTS.iter().fold(statement.to_owned(), |sql, (name, part)| sql.replace(name, part))
+    let sql = statement
+        .replace("{size}", &SIZES.total())
+        .replace("{size of e}", &SIZES.total().replace("(destination)", "(e.destination)"))
+        .replace("{columns}", &SIZES.columns("?16"));
+    PARTS.iter().fold(sql, |sql, (name, part)| sql.replace(name, part))
 }

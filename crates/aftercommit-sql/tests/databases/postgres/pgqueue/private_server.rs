@@ -68,6 +68,20 @@ async fn publish_is_not_confirmed_before_the_synchronous_standby_has_it() {
     );
 }
 
+/// Retention prunes inbox records by the progress, and a move to another broker ends by it.
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_undoes_no_acknowledgement_that_the_progress_has_reported() {
+    let node = Node::start(NodeOptions { extra_config: "wal_writer_delay = 10s\nautovacuum = off" }).unwrap();
+    let queue = connect(&node.url()).await;
+    queue.declare(&orders()).await.unwrap();
+    publish(&*queue.publisher().await.unwrap(), 0..5).await;
+    let mut source = queue.source(&orders()).await.unwrap();
+    assert_eq!(consume(&mut source, 3).await, [0, 1, 2]);
+    queue.progress(&orders()).await.unwrap();
+    node.restart(Shutdown::Immediate).unwrap();
+    assert_eq!(consume(&mut source, 2).await, [3, 4]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn unsafe_server_is_refused_unless_the_url_accepts_it() {
     let node = Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap();
