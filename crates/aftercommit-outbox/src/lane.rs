@@ -38,6 +38,9 @@ const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 /// Looking for retries reads past every fresh event that is due, so under a backlog it gets one part in this many of the time.
 const RETRY_SCAN_RATIO: u32 = 20;
 
+/// A retry is found at most one part in this many of its backoff late.
+const RETRY_IDLE_RATIO: u32 = 10;
+
 pub(crate) struct Lane {
     pub(crate) store: RetryingStore,
     pub(crate) sender: Arc<Sender>,
@@ -52,7 +55,7 @@ pub(crate) struct Lane {
     pub(crate) traffic: Traffic,
     /// Whether the last claim succeeded and left nothing behind.
     pub(crate) is_drained: bool,
-    /// When the lane last claimed events or was woken. Refused events are due again within `max_delay` of this.
+    /// When the lane last claimed events or was woken, which every refusal of this relay does.
     pub(crate) last_active: Instant,
     /// Wakes the retry lane when an event is refused.
     pub(crate) refusals: Arc<Notify>,
@@ -93,12 +96,13 @@ impl Lane {
 
     /// Waits for the next poll or a wake-up, after an empty claim that `took` this long. A wake-up during that claim is kept.
     async fn wait_for_work(&mut self, took: Duration) {
-        let Settings { poll_every, follows_traffic, check_every, max_delay, .. } = *self.settings;
+        let Settings { poll_every, follows_traffic, check_every, .. } = *self.settings;
         let rest = rest_after(took).filter(|_| self.kind == LaneKind::Fresh);
         let interval = match self.kind {
-            LaneKind::Retry if self.last_active.elapsed() > max_delay => check_every,
             LaneKind::Retry => {
-                (self.scan.exhaustive_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
+                let after_scan = self.scan.exhaustive_scan_took() * RETRY_SCAN_RATIO;
+                let after_refusal = self.last_active.elapsed() / RETRY_IDLE_RATIO;
+                after_scan.max(after_refusal).min(check_every).max(poll_every)
             }
             LaneKind::Fresh if follows_traffic => self
                 .traffic

@@ -1,5 +1,8 @@
 //! The relay's metrics. Labels come from closed sets and configuration, never from events.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use aftercommit_core::Fault;
 use metrics::{Counter, Gauge, counter, gauge};
 
@@ -32,6 +35,8 @@ pub mod name {
 pub(crate) struct Metrics {
     labels: [(&'static str, &'static str); 2],
     published: Counter,
+    /// The same number, which a counter does not reveal.
+    published_total: Arc<AtomicU64>,
     unanswered: Counter,
     refused: Counter,
     failed: Counter,
@@ -53,6 +58,7 @@ impl Metrics {
         Self {
             labels,
             published: events("published"),
+            published_total: Arc::default(),
             unanswered: events("unanswered"),
             refused: events("refused"),
             failed: events("failed"),
@@ -68,6 +74,11 @@ impl Metrics {
 
     pub(crate) fn published(&self, events: usize) {
         self.published.increment(events as u64);
+        self.published_total.fetch_add(events as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn published_total(&self) -> u64 {
+        self.published_total.load(Ordering::Relaxed)
     }
 
     pub(crate) fn unsent(&self, verdict: Verdict) {

@@ -126,7 +126,10 @@ impl ConsumerControl for ControlTables {
         const CALL: &str = "reading pauses";
         let sql = self.select_pauses(consumer);
         let rows = match consumer {
-            Some(_) => queries::poll(&*self.0, CALL, sql, <[Row]>::is_empty).await?,
+            Some(_) => {
+                let probe = format!("SELECT 1 AS found FROM {{pauses}} WHERE {}", self.of(consumer));
+                queries::poll(&*self.0, CALL, sql, &probe, <[Row]>::is_empty).await?
+            }
             None => self.0.select(CALL, &sql).await?,
         };
         Ok(rows.iter().map(decode_pause).collect())

@@ -81,7 +81,9 @@ async fn mark_route_missing(
     database.change("recording a missing route", &sql, Durability::Full).await.map(drop)
 }
 
-/// It also deletes the expired relays, so the last relay's row stays until another runs.
+const HEARTBEATS_PER_MINUTE: u64 = 12;
+
+/// Once a minute it also deletes the expired relays, so the last relay's row stays until another runs.
 pub(crate) async fn record_relay(
     db: &dyn Database,
     heartbeat: &RelayHeartbeat,
@@ -91,12 +93,14 @@ pub(crate) async fn record_relay(
     let [id, conditions] = [&*heartbeat.id, &conditions::encode_relay(heartbeat, lock)].map(text);
     let now = clock.now;
     let has_stopped = heartbeat.has_stopped;
+    let mut delete = String::new();
+    if heartbeat.number.saturating_sub(1).is_multiple_of(HEARTBEATS_PER_MINUTE) {
+        delete = format!("DELETE FROM {{relays}} WHERE seen_at < {}; ", clock.ago(Instance::EXPIRES_AFTER));
+    }
     let sql = format!(
-        "DELETE FROM {{relays}} WHERE seen_at < {}; \
-         INSERT INTO {{relays}} (instance, conditions, has_stopped, started_at, seen_at) \
+        "{delete}INSERT INTO {{relays}} (instance, conditions, has_stopped, started_at, seen_at) \
          VALUES ({id}, {conditions}, {has_stopped}, {now}, {now}) \
          {} conditions = {conditions}, has_stopped = {has_stopped}, seen_at = {now}",
-        clock.ago(Instance::EXPIRES_AFTER),
         dialect.on_duplicate("instance"),
     );
     db.change("recording a relay's heartbeat", &sql, Durability::Unsynced).await.map(drop)

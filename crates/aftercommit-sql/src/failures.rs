@@ -84,7 +84,8 @@ impl FailureStore for FailureTables {
             hint.due.reset();
         }
         let has_no_keys = |rows: &[Row]| rows.iter().all(|row| row.int(0).is_none());
-        Ok(pending(&queries::poll(&*self.db, CALL, sql(None), has_no_keys).await?))
+        let probe = format!("SELECT 1 AS found {keys} ORDER BY due_at LIMIT 1");
+        Ok(pending(&queries::poll(&*self.db, CALL, sql(None), &probe, has_no_keys).await?))
     }
 
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {

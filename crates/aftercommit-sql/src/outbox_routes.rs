@@ -49,7 +49,7 @@ pub(crate) async fn now(outbox: &dyn OutboxExecutor) -> Result<OffsetDateTime, S
     const CALL: &str = "reading the database's clock";
     let clock = &outbox.database().dialect().clock;
     let sql = format!("SELECT {}", (clock.micros_of)(clock.now));
-    time(CALL, outbox.database().select(CALL, &sql).await?.first())
+    time(CALL, outbox.database().select_unguarded(CALL, &sql).await?.first())
 }
 
 pub(crate) async fn read(

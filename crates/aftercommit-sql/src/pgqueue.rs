@@ -20,6 +20,7 @@ mod config;
 mod connections;
 mod error;
 mod handover;
+mod idle_polls;
 mod leased;
 mod owned;
 mod publisher;

@@ -1,6 +1,6 @@
 //! What the consumers, relays and deduplicators of one store share.
 
-mod group;
+pub(crate) mod group;
 pub(crate) mod queries;
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) mod turns;

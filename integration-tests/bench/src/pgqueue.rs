@@ -159,7 +159,12 @@ impl PgQueue {
 }
 
 /// The rate of [`PgQueue::fill_and_drain`] in a new database.
-pub(crate) async fn rate_when_new(target: &Target, handler: Handler, messages: u32, keys: u32) -> Result<f64> {
+pub(crate) async fn rate_when_new(
+    target: &Target,
+    handler: Handler,
+    messages: u32,
+    keys: u32,
+) -> Result<f64> {
     let queue = PgQueue::with_keys(target, keys).await?;
     let rate = queue.fill_and_drain(handler, messages).await?;
     queue.database.remove().await?;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 
 use super::delivery::{KeyLease, Loaded};
-use super::schedule::{MAX_INTERVAL, MIN_INTERVAL};
+use super::schedule::{IDLE_INTERVAL, MAX_INTERVAL, MIN_INTERVAL};
 use super::window::Window;
 use super::{KeyId, LeaseRequest, Leased, Limits, Pending, Storage};
 use crate::lane::context::Context;
@@ -95,12 +95,7 @@ impl Poller {
                     Err(_) => {}
                 }
                 has_failed = result.is_err();
-                let interval = if self.leases.is_empty() {
-                    self.context.settings.ticks.next(MAX_INTERVAL) - Instant::now()
-                } else {
-                    self.request.duration / 3
-                };
-                self.storage.schedule.poll_within(interval.min(self.context.settings.max_poll_interval));
+                self.storage.schedule.poll_by(self.next_regular_poll(has_failed));
                 tokio::select! {
                     biased;
                     () = self.wait() => {}
@@ -115,6 +110,17 @@ impl Poller {
                 self.report(&error);
             }
         })
+    }
+
+    fn next_regular_poll(&self, has_failed: bool) -> Instant {
+        let settings = &self.context.settings;
+        let now = Instant::now();
+        let next = if self.leases.is_empty() {
+            settings.ticks.next(if has_failed { MAX_INTERVAL } else { IDLE_INTERVAL })
+        } else {
+            now + (self.request.duration / 3).min(MAX_INTERVAL)
+        };
+        now + (next - now).min(settings.max_poll_interval).max(MIN_INTERVAL)
     }
 
     /// Apart from an outage, it ignores errors, which the lanes report if they affect a message.
@@ -178,19 +184,21 @@ impl Poller {
         let limits = if is_stopping || has_replay { self.no_room() } else { self.room() };
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
-        let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
+        let mut next_due = pending.next_due;
         let may_load = is_due && limits.rows > 0;
         let must_update_leases = self.request.renew || !self.request.release.is_empty();
         if may_load || must_update_leases {
             self.lease(limits).await?;
             // A released key may be due at any time.
-            next_due = Duration::ZERO;
+            next_due = Some(Duration::ZERO);
         }
         if has_replay {
             self.replay().await?;
         }
         let is_busy = is_stopping || !self.leases.is_empty();
-        storage.schedule.poll_within(if is_busy { next_due.max(MAX_LINGER) } else { next_due });
+        if let Some(next_due) = next_due {
+            storage.schedule.poll_within(if is_busy { next_due.max(MAX_LINGER) } else { next_due });
+        }
         Ok(())
     }
 

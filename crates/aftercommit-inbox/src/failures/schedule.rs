@@ -11,6 +11,8 @@ use super::review::ReplayRequest;
 
 /// The longest time until an instance notices another's rows, or a replay.
 pub(super) const MAX_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while the source has no rows to run. It coincides with the poll for pauses.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Lets lanes advance the poller's next query.
@@ -23,7 +25,10 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn poll_within(&self, delay: Duration) {
-        let at = Instant::now() + delay.clamp(MIN_INTERVAL, MAX_INTERVAL);
+        self.poll_by(Instant::now() + delay.clamp(MIN_INTERVAL, MAX_INTERVAL));
+    }
+
+    pub(super) fn poll_by(&self, at: Instant) {
         self.next.send_if_modified(|next| {
             let is_earlier = next.is_none_or(|next| at < next);
             if is_earlier {

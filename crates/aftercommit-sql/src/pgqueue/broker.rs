@@ -13,6 +13,7 @@ use aftercommit_queue::topology::{findings, missing};
 use aftercommit_queue::{Mode, PREFETCH, QueuePublisher, QueueSource, QueueStorage, Settings};
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::client::Client;
 use super::handover::{CLOSED, REOPEN, Registration};
@@ -37,7 +38,12 @@ struct Shared {
     writer: tokio::sync::Mutex<Weak<BatchWriter>>,
     /// Counting a long queue is slow, so counts take turns and leave the other connections to the leases.
     counting: tokio::sync::Mutex<()>,
+    /// When the server's settings and the privileges last had no finding.
+    verified_at: Mutex<Option<Instant>>,
 }
+
+/// A relay checks each consumer's route every few seconds, and those checks have the server in common.
+const SERVER_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Connects to the server. It creates nothing: [`Broker::declare`] or [`PgQueue::migrate`] creates the tables.
 ///
@@ -71,6 +77,7 @@ impl PgQueue {
                 settings: config.settings,
                 id: Mutex::default(),
                 writer: tokio::sync::Mutex::default(),
+                verified_at: Mutex::default(),
                 counting: tokio::sync::Mutex::default(),
             }));
             queue.state().await?;
@@ -127,6 +134,15 @@ impl PgQueue {
             reason,
             source: None,
         }
+    }
+
+    async fn server_findings(&self) -> Result<Vec<Finding>, BrokerError> {
+        if self.0.verified_at.lock().is_some_and(|at| at.elapsed() < SERVER_CHECK_INTERVAL) {
+            return Ok(Vec::new());
+        }
+        let findings = self.checked(schema::findings(self.client()).await)?;
+        *self.0.verified_at.lock() = findings.is_empty().then(Instant::now);
+        Ok(findings)
     }
 
     /// A relay without required consumers checks nothing itself.
@@ -186,7 +202,7 @@ impl Broker for PgQueue {
         };
         // Not a refusal, because a moving consumer still drains its queue.
         all.extend(state.is_closed.then(|| Finding::warn(place, CLOSED, REOPEN)));
-        all.extend(self.checked(schema::findings(self.client()).await)?);
+        all.extend(self.server_findings().await?);
         Ok(all)
     }
 

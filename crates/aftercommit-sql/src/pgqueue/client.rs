@@ -13,6 +13,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, FromRow, Row as _};
 
 use super::connections::{Connection, Connections};
+use super::idle_polls::IdlePolls;
 use super::routing::{Routing, RoutingCache};
 use super::wake_ups::WakeUps;
 use super::{Config, error, schema};
@@ -53,6 +54,7 @@ pub(crate) struct Client {
     pub(super) connections: Arc<Connections>,
     pub(super) schema: String,
     pub(super) wake_ups: WakeUps,
+    pub(super) idle_polls: IdlePolls,
     routing: RoutingCache,
     pub(crate) max_message_size: usize,
 }
@@ -80,7 +82,14 @@ impl Client {
         let connections = Arc::new(Connections::new(server, settings));
         let wake_ups = WakeUps::new(Arc::clone(&connections), &schema);
         let max_message_size = config.settings.max_message_size;
-        Ok(Self { connections, schema, wake_ups, routing: RoutingCache::default(), max_message_size })
+        Ok(Self {
+            connections,
+            schema,
+            wake_ups,
+            idle_polls: IdlePolls::default(),
+            routing: RoutingCache::default(),
+            max_message_size,
+        })
     }
 
     /// The server, database and schema.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::PRODUCT;
 use super::acks::Acks;
 use super::error::unless_unmigrated;
-use super::queue::{Queue, Reason, limits};
+use super::queue::{Queue, limits};
 use super::statements::Statement;
 use super::statements::leased::{CLAIM, DELETE, RELEASE, RENEW};
 
@@ -43,6 +43,9 @@ impl LeasedQueue {
     /// Returns `None` if the queue does not exist.
     async fn claim(&self, claim: &Claim) -> Result<Option<Vec<Claimed>>, StoreError> {
         let queue = &*self.queue;
+        if !queue.needs_claim().await? {
+            return Ok(Some(Vec::new()));
+        }
         queue.advance_head().await?;
         let takes_over = queue.may_take_over() && Instant::now() >= *self.next_takeover.lock();
         let [limit, bytes] = limits(claim);
@@ -98,11 +101,6 @@ impl QueueStorage for LeasedQueue {
 
     async fn poll(&self, claim: Claim) -> Poll {
         let queue = &*self.queue;
-        let _turn = match queue.begin_poll() {
-            None => return Poll::Claimed(Vec::new()),
-            Some(Reason::Interval) => queue.client.connections.take_turn().await,
-            Some(Reason::ExpectsMessages) => None,
-        };
         let failure = match unless_unmigrated(self.claim(&claim).await) {
             Ok(Some(claimed)) => return Poll::Claimed(claimed),
             Ok(None) => Poll::Missing,

@@ -20,7 +20,7 @@ use self::ownership::{Duty, Ownership};
 use super::PRODUCT;
 use super::acks::Acks;
 use super::error::unless_unmigrated;
-use super::queue::{Queue, Reason, limits};
+use super::queue::{Queue, limits};
 use super::statements::owned::{ACQUIRE, DELETE, LEAVE, READ, RELEASE, RENEW};
 
 /// How often a source tries again while another owns the queue. It ignores wake-ups meanwhile, which are for the owner.
@@ -81,11 +81,9 @@ impl Shared {
         if self.standby_until.lock().is_some() {
             return Ok(Poll::Claimed(Vec::new()));
         }
-        let _periodic = match self.queue.begin_poll() {
-            None => return Ok(Poll::Claimed(Vec::new())),
-            Some(Reason::Interval) => self.queue.client.connections.take_turn().await,
-            Some(Reason::ExpectsMessages) => None,
-        };
+        if !self.queue.needs_claim().await? {
+            return Ok(Poll::Claimed(Vec::new()));
+        }
         if self.ownership.lock().id().is_none() && !self.acquire().await? {
             self.queue.poll_again();
             return Ok(Poll::Missing);

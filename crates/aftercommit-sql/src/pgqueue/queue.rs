@@ -55,14 +55,6 @@ impl FromRow<'_, PgRow> for Contents {
     }
 }
 
-/// Why a source polls.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
-    /// A wake-up, or a claim that reached its limits.
-    ExpectsMessages,
-    Interval,
-}
-
 /// One source's access to its queue.
 pub(super) struct Queue {
     pub(super) client: Arc<Client>,
@@ -137,22 +129,29 @@ impl Queue {
         next_poll.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
-    /// Returns `None` if a poll would find nothing, because a notification would have announced it.
-    pub(super) fn begin_poll(&self) -> Option<Reason> {
+    /// Whether a claim may find a message. Without a wake-up, it is known not to until the next poll is due.
+    pub(super) async fn needs_claim(&self) -> Result<bool, StoreError> {
         let now = Instant::now();
-        let mut state = self.state.lock();
-        let is_woken = state.wake_ups.borrow_and_update().has_changed();
-        let has_delay_ended = state.delayed_until.take_if(|end| *end <= now).is_some();
-        let expects_messages = std::mem::take(&mut state.has_backlog) || is_woken || has_delay_ended;
-        let is_due = now >= state.next_poll || !self.subscriber.is_listening();
-        if !expects_messages && !is_due {
-            return None;
+        {
+            let mut state = self.state.lock();
+            let is_woken = state.wake_ups.borrow_and_update().has_changed();
+            let has_delay_ended = state.delayed_until.take_if(|end| *end <= now).is_some();
+            let expects_messages = std::mem::take(&mut state.has_backlog) || is_woken || has_delay_ended;
+            let is_due = now >= state.next_poll || !self.subscriber.is_listening();
+            if expects_messages || is_due {
+                state.next_poll = self.client.idle_polls.next(self.settings.poll.max(POLL_WHILE_LISTENING));
+            }
+            if expects_messages || !is_due {
+                return Ok(expects_messages);
+            }
         }
-        state.next_poll = now + self.settings.poll.max(POLL_WHILE_LISTENING);
-        Some(if expects_messages { Reason::ExpectsMessages } else { Reason::Interval })
+        let has_messages = self.client.idle_polls.has_messages(&self.client, &self.name).await?;
+        self.record_seen(has_messages.is_some());
+        // The claim reports a missing queue.
+        Ok(has_messages != Some(false))
     }
 
-    /// Makes the next call of [`begin_poll`](Self::begin_poll) return a reason.
+    /// Makes the next call of [`needs_claim`](Self::needs_claim) return `true`.
     pub(super) fn poll_again(&self) {
         self.state.lock().has_backlog = true;
     }

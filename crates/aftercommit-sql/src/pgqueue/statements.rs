@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 
 use sqlx::postgres::{PgArguments, Postgres};
 use sqlx::query::Query;
+use sqlx::{Encode, Type};
 
 use super::client::text;
 
@@ -28,7 +29,10 @@ const PARTS: [(&str, &str); 4] = [
 pub(super) struct Statement(LazyLock<String>);
 
 impl Statement {
-    pub(super) fn on<'q>(&'static self, queue: &'q str) -> Query<'q, Postgres, PgArguments> {
+    pub(super) fn on<'q>(
+        &'static self,
+        queue: impl Encode<'q, Postgres> + Type<Postgres>,
+    ) -> Query<'q, Postgres, PgArguments> {
         sqlx::query(self.0.as_str()).bind(queue)
     }
 }
@@ -59,6 +63,12 @@ fn has_ended(uuid: &str) -> String {
 
 /// Returns a row if the queue exists.
 pub(super) static FIND: Statement = statement!("SELECT FROM {queues} WHERE name = $1");
+
+/// Here `$1` is an array. Returns those queues that exist, and whether each has a message.
+pub(super) static HAVE_MESSAGES: Statement = statement!(
+    "SELECT name, (SELECT position FROM {messages} WHERE queue = name AND position >= head ORDER BY position LIMIT 1) IS NOT NULL \
+     FROM {queues} WHERE name = ANY ($1::text[])"
+);
 
 /// The oldest message stays locked, so a publisher sees either it or the new head, and uses no position before them.
 pub(super) static ADVANCE_HEAD: Statement = statement!(

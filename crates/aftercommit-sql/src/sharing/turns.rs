@@ -24,17 +24,13 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// Runs `acquire` when the statement may have a connection. It waits for up to `patience` even if the pool has room. Cancel safe.
+    /// Runs `acquire` when the statement may have a connection. Cancel safe.
     pub(crate) async fn acquire<T>(
         &self,
         pool: &Pool<impl Database>,
-        patience: Duration,
         acquire: BoxFuture<'_, Result<T, StoreError>>,
     ) -> Result<(T, Option<Turn>), StoreError> {
         let mut turn = Arc::clone(&self.queue).try_lock_owned().ok();
-        if turn.is_none() && !patience.is_zero() {
-            turn = tokio::time::timeout(patience, Arc::clone(&self.queue).lock_owned()).await.ok();
-        }
         let free =
             pool.options().get_max_connections().saturating_sub(pool.size()) as usize + pool.num_idle();
         if turn.is_none() && free <= Arc::strong_count(&self.acquiring) {

@@ -23,6 +23,9 @@ const BATCH: usize = 1000;
 /// How long batches in flight get to record their results. The events of a later one wait for their lease to expire.
 const GRACE: Duration = Duration::from_secs(2);
 
+/// How often a good check is recorded while the relay publishes nothing. An older record then republishes the same events.
+const IDLE_RECORD_INTERVAL: Duration = Duration::from_mins(10);
+
 pub(super) struct History {
     store: Arc<dyn AnyOutbox>,
     route: Subscription,
@@ -32,6 +35,8 @@ pub(super) struct History {
     /// Older events are not republished.
     max_age: Option<Duration>,
     gap: Gap,
+    /// The last good check that this relay has recorded.
+    recorded: Option<Snapshot>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +52,18 @@ enum Gap {
 pub(super) struct Snapshot {
     time: OffsetDateTime,
     version: Option<i64>,
+    /// How many events this relay had published.
+    published: u64,
+}
+
+impl Snapshot {
+    /// Whether recording the `later` check would change nothing that matters.
+    fn covers(self, later: Self) -> bool {
+        let is_recent = later.time < self.time + IDLE_RECORD_INTERVAL;
+        let is_unchanged =
+            later.version.is_some() && (later.version, later.published) == (self.version, self.published);
+        is_recent && is_unchanged
+    }
 }
 
 impl History {
@@ -56,7 +73,7 @@ impl History {
         metrics: Metrics,
         max_age: Option<Duration>,
     ) -> Self {
-        Self { store, route, metrics, verified_at: None, max_age, gap: Gap::None }
+        Self { store, route, metrics, verified_at: None, max_age, gap: Gap::None, recorded: None }
     }
 
     pub(super) const fn verified_at(&self) -> Option<OffsetDateTime> {
@@ -88,9 +105,10 @@ impl History {
             self.verified_at = Some(verified_at);
             self.gap = if is_missing { Gap::Recorded } else { Gap::None };
         }
+        let published = self.metrics.published_total();
         let time = self.store.now().await?;
         self.verified_at.get_or_insert(time);
-        Ok(Snapshot { time, version: record.map(|record| record.version) })
+        Ok(Snapshot { time, version: record.map(|record| record.version), published })
     }
 
     /// Follows a good check. A gap remains if the relay stops, or if another relay has found the route missing since `before`.
@@ -100,6 +118,7 @@ impl History {
         stop: &CancellationToken,
     ) -> Result<(), StoreError> {
         if self.has_gap() {
+            self.recorded = None;
             // Another relay may have closed the gap during the check, and be publishing its events.
             let is_current = self.load().await?.version == before.version;
             if !is_current {
@@ -112,7 +131,10 @@ impl History {
                 }
             }
         }
-        self.store.record_verified(&self.route, before.time, before.version).await?;
+        if !self.recorded.is_some_and(|recorded| recorded.covers(before)) {
+            self.store.record_verified(&self.route, before.time, before.version).await?;
+            self.recorded = Some(before);
+        }
         self.verified_at = Some(before.time);
         self.gap = Gap::None;
         Ok(())

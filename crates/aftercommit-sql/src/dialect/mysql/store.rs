@@ -146,8 +146,7 @@ impl MySqlInbox {
 
     /// Opens a session for a relay's or the store's own statements; see [`turns`](crate::sharing::turns).
     pub(super) async fn open_in_turn(&self) -> Result<MySqlSession, StoreError> {
-        let (mut session, turn) =
-            self.0.sharing.turns.acquire(&self.0.pool, std::time::Duration::ZERO, self.open()).await?;
+        let (mut session, turn) = self.0.sharing.turns.acquire(&self.0.pool, self.open()).await?;
         session.turn = turn;
         Ok(session)
     }

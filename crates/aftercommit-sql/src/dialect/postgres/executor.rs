@@ -1,5 +1,7 @@
 //! [`Executor`] for PostgreSQL.
 
+use std::error::Error as _;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
@@ -27,6 +29,11 @@ const USE_INDEXES: [Setting; 4] =
 /// An unguarded query gets the lock timeout on the client, plus this for its round trip.
 const ROUND_TRIP: Duration = Duration::from_secs(2);
 
+/// The condition that a query has begun its own transaction, with the isolation level that the store's SQL expects. Testing it in the
+/// query saves two statements and a round trip.
+const IS_USUAL_SESSION: &str =
+    "now() = statement_timestamp() AND current_setting('transaction_isolation') = 'read committed'";
+
 impl PgSession {
     /// Runs SQL as it is, and moves to phase `then`.
     async fn send(
@@ -49,19 +56,41 @@ impl PgSession {
     fn begin_sql(&self) -> String {
         format!("{}; {}", self.installed.sql.begin_durable.as_str(), set_local(&USE_INDEXES))
     }
+}
 
+impl PgInbox {
     /// Runs SQL in the implicit transaction of one query, whose commit is not flushed. That takes the fewest statements, and a client
     /// that freezes holds no lock.
-    async fn run_unsynced(mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        let settings =
-            timeouts(&self.shared.options).into_iter().chain(USE_INDEXES).chain([("synchronous_commit", 0)]);
-        let sql = format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT WHERE {}; {}",
-            applies(settings),
-            self.installed.tables.fill(sql)
+    async fn run_unsynced(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        let settings = applies(
+            timeouts(self.options()).into_iter().chain(USE_INDEXES).chain([("synchronous_commit", 0)]),
         );
-        self.send(call, sql, &[], Phase::Idle).await
+        if !self.0.has_unusual_sessions.load(Ordering::Relaxed) {
+            let mut session = self.open_unchecked().await?;
+            let sql = session.installed.tables.fill(sql);
+            let sql = format!(
+                "SELECT WHERE CASE WHEN 1 / ({IS_USUAL_SESSION})::int = 1 THEN {settings} END; {sql}"
+            );
+            match session.send(call, sql, &[], Phase::Idle).await {
+                Err(error) if is_unusual_session(&error) => {
+                    self.0.has_unusual_sessions.store(true, Ordering::Relaxed)
+                }
+                result => return result,
+            }
+        }
+        let mut session = self.open_in_turn().await?;
+        let sql = session.installed.tables.fill(sql);
+        let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT WHERE {settings}; {sql}");
+        session.send(call, sql, &[], Phase::Idle).await
     }
+}
+
+/// Whether the error is that of the division by [`IS_USUAL_SESSION`], or of a connection that was left in a failed transaction.
+fn is_unusual_session(error: &StoreError) -> bool {
+    const DIVISION_BY_ZERO: &str = "22012";
+    const IN_FAILED_TRANSACTION: &str = "25P02";
+    let code = error.source().and_then(|source| fault::code(source.downcast_ref()?));
+    matches!(code, Some(DIVISION_BY_ZERO | IN_FAILED_TRANSACTION))
 }
 
 #[async_trait]
@@ -153,7 +182,7 @@ impl Database for PgInbox {
     }
 
     async fn select(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        self.open_in_turn().await?.run_unsynced(call, sql).await
+        self.run_unsynced(call, sql).await
     }
 
     async fn select_batch(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
@@ -180,10 +209,10 @@ impl Database for PgInbox {
         sql: &str,
         durability: Durability,
     ) -> Result<Vec<Row>, StoreError> {
-        let mut session = self.open_in_turn().await?;
         if durability == Durability::Unsynced {
-            return session.run_unsynced(call, sql).await;
+            return self.run_unsynced(call, sql).await;
         }
+        let mut session = self.open_in_turn().await?;
         let rows = session.write(call, sql, &[]).await?;
         session.commit(call, durability).await.map(|()| rows)
     }

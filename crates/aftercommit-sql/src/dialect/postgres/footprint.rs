@@ -1,58 +1,71 @@
 //! Keeps the store's own pool as small as its load allows.
 //!
-//! sqlx lends the least recently used connection, so the periodic statements of an idle process would keep every one from timing out.
+//! sqlx opens a connection whenever none is idle, and lends the least recently used one. So the periodic statements of an idle process,
+//! which coincide by design, would open several and keep them all from timing out.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use sqlx::Connection as _;
 use sqlx::postgres::PgPool;
-use tokio::time::Instant;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
 
 /// A connection returns to the pool in the background, so consecutive statements alternate between two.
 const KEPT: usize = 2;
 
-/// Further connections are closed once they were not needed for this long.
-const WINDOW: Duration = Duration::from_secs(5);
+/// One further connection is closed in each such interval, once there has been a surplus for [`SURPLUS_TIME`].
+const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
+const SURPLUS_TIME: Duration = Duration::from_secs(3);
 
-/// How long one of the store's statements waits for another before it opens a connection. Periodic ones coincide by design.
+/// How long one of the store's statements waits for a connection to become idle, before it opens one.
 const WAIT_BEFORE_OPENING: Duration = Duration::from_millis(20);
 
-pub(super) struct Footprint(Mutex<Window>);
+/// The pool does not announce an idle connection.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-struct Window {
-    began: Instant,
-    fewest_idle: usize,
+#[derive(Default)]
+pub(super) struct Footprint {
+    surplus: Mutex<Surplus>,
+    acquiring: tokio::sync::Mutex<()>,
 }
 
-impl Default for Footprint {
-    fn default() -> Self {
-        Self(Mutex::new(Window { began: Instant::now(), fewest_idle: 0 }))
-    }
+#[derive(Default)]
+struct Surplus {
+    observed_at: Option<Instant>,
+    since: Option<Instant>,
 }
 
 impl Footprint {
-    /// Precedes each of the store's statements. It closes surplus connections, and returns how long the statement should wait for its turn.
-    pub(super) fn before_statement(&self, pool: &PgPool) -> Duration {
-        let surplus = self.0.lock().observe(pool.num_idle(), Instant::now());
-        for conn in std::iter::from_fn(|| pool.try_acquire()).take(surplus) {
+    /// Precedes each of the store's own statements, which keeps the result until it has its connection. Cancel safe.
+    pub(super) async fn before_acquiring(&self, pool: &PgPool) -> Option<MutexGuard<'_, ()>> {
+        let has_surplus = self.surplus.lock().observe(pool.num_idle(), Instant::now());
+        if has_surplus && let Some(conn) = pool.try_acquire() {
             tokio::spawn(conn.detach().close());
         }
-        if pool.num_idle() >= KEPT { Duration::ZERO } else { WAIT_BEFORE_OPENING }
+        if pool.num_idle() > KEPT {
+            return None;
+        }
+        let wait = async {
+            let acquiring = self.acquiring.lock().await;
+            while pool.num_idle() == 0 && pool.size() as usize >= KEPT {
+                sleep(POLL_INTERVAL).await;
+            }
+            acquiring
+        };
+        timeout(WAIT_BEFORE_OPENING, wait).await.ok()
     }
 }
 
-impl Window {
-    /// Returns the number of connections to close.
-    fn observe(&mut self, idle: usize, now: Instant) -> usize {
-        self.fewest_idle = self.fewest_idle.min(idle);
-        if now < self.began + WINDOW {
-            return 0;
+impl Surplus {
+    /// Returns whether to close a connection.
+    fn observe(&mut self, idle: usize, now: Instant) -> bool {
+        if self.observed_at.is_some_and(|at| now < at + CLOSE_INTERVAL) {
+            return false;
         }
-        // A statement that waits for its turn has seen the connection of the one before it in use.
-        let surplus = (self.fewest_idle + 1).min(idle).saturating_sub(KEPT);
-        *self = Self { began: now, fewest_idle: idle - surplus };
-        surplus
+        self.observed_at = Some(now);
+        self.since = (idle > KEPT).then(|| self.since.unwrap_or(now));
+        self.since.is_some_and(|since| now >= since + SURPLUS_TIME)
     }
 }
 
@@ -61,12 +74,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_connections_that_were_idle_for_a_whole_window_are_closed() {
+    fn lasting_surplus_closes_one_connection_a_second() {
         let start = Instant::now();
-        let mut window = Window { began: start, fewest_idle: 9 };
-        assert_eq!(window.observe(1, start + WINDOW / 2), 0);
-        assert_eq!(window.observe(9, start + WINDOW), 0, "a burst has needed them");
-        assert_eq!(window.observe(9, start + 2 * WINDOW), 9 - KEPT);
-        assert_eq!(window.observe(KEPT, start + 3 * WINDOW), 0);
+        let mut surplus = Surplus::default();
+        let mut observe = |millis, idle| surplus.observe(idle, start + Duration::from_millis(millis));
+        assert!(!observe(0, 9) && !observe(2000, KEPT) && !observe(3000, 9), "a burst has needed them");
+        assert!(observe(6000, 9) && !observe(6500, 8) && observe(7000, 8));
+        assert!(!observe(8000, KEPT));
     }
 }

@@ -50,6 +50,8 @@ pub(super) struct Shared {
     /// Set when the [pooler check](super::pooler) has passed.
     pub(super) keeps_prepared_statements: AtomicBool,
     pub(super) has_checked_grants: AtomicBool,
+    /// Set when a connection was left inside a transaction, or had another default isolation level than READ COMMITTED.
+    pub(super) has_unusual_sessions: AtomicBool,
 }
 
 impl PgInbox {

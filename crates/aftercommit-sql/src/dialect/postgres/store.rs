@@ -2,13 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Fault, Finding, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::driver::admin::Role;
 use aftercommit_inbox::driver::control::facts::Side;
 use async_trait::async_trait;
+use futures_util::future::OptionFuture;
 use scopeguard::ScopeGuard;
 use sqlx::AssertSqlSafe;
 use sqlx::pool::PoolConnection;
@@ -29,6 +29,7 @@ use super::{access, check, fault, migrate, pooler};
 use crate::dialect::forwarding::{impl_inbox_admin, impl_inbox_store};
 use crate::server;
 use crate::sharing::Sharing;
+use crate::sharing::turns::Turn;
 use crate::url::PgUrl;
 
 impl PgInbox {
@@ -60,6 +61,7 @@ impl PgInbox {
             installation,
             keeps_prepared_statements: AtomicBool::new(false),
             has_checked_grants: AtomicBool::new(false),
+            has_unusual_sessions: AtomicBool::new(false),
         }))
     }
 
@@ -179,15 +181,21 @@ impl PgInbox {
 
     /// Opens a session for a relay's or the store's own statements; see [`turns`](crate::sharing::turns).
     pub(super) async fn open_in_turn(&self) -> Result<PgSession, StoreError> {
-        let (mut session, turn) =
-            self.0.sharing.turns.acquire(&self.0.pool, self.patience(), self.open()).await?;
+        let (mut session, turn) = self.acquire_in_turn(self.open()).await?;
         session.turn = turn;
         Ok(session)
     }
 
-    /// How long such a statement waits for its turn although the pool has room.
-    fn patience(&self) -> Duration {
-        self.0.footprint.as_ref().map_or(Duration::ZERO, |footprint| footprint.before_statement(&self.0.pool))
+    async fn acquire_in_turn<T>(
+        &self,
+        acquire: BoxFuture<'_, Result<T, StoreError>>,
+    ) -> Result<(T, Option<Turn>), StoreError> {
+        let Shared { pool, sharing, footprint, .. } = &*self.0;
+        let acquire = async {
+            let _acquiring = OptionFuture::from(footprint.as_ref().map(|it| it.before_acquiring(pool))).await;
+            acquire.await
+        };
+        sharing.turns.acquire(pool, Box::pin(acquire)).await
     }
 
     /// Begins a transaction on a connection of the [pool](Self::pool), for your own writes and their events.
@@ -248,10 +256,9 @@ impl PgInbox {
         }
     }
 
-    /// Skips the query with which [`open`](InboxStore::open) checks the connection, so the session may only read.
+    /// Skips the query with which [`open`](InboxStore::open) checks the connection, so the session may only read, unless its own SQL checks it.
     pub(super) async fn open_unchecked(&self) -> Result<PgSession, StoreError> {
-        let (conn, turn) =
-            self.0.sharing.turns.acquire(&self.0.pool, self.patience(), Box::pin(self.acquire())).await?;
+        let (conn, turn) = self.acquire_in_turn(Box::pin(self.acquire())).await?;
         let mut session = self.session(conn, String::new()).await?;
         session.turn = turn;
         Ok(session)

@@ -100,15 +100,12 @@ impl Database for SqliteInbox {
     }
 
     fn liveness_lock(&self, id: LockId) -> LivenessLock {
-        super::liveness::hold(self.0.path(), id)
+        super::liveness::hold(&self.0.file(), id)
     }
 
     async fn free_locks(&self, ids: &[LockId]) -> Result<Vec<LockId>, StoreError> {
-        Ok(ids
-            .iter()
-            .copied()
-            .filter(|id| self.0.path().is_some_and(|path| super::liveness::is_free(path, *id)))
-            .collect())
+        let database = self.0.file();
+        Ok(ids.iter().copied().filter(|id| super::liveness::is_free(&database, *id)).collect())
     }
 
     async fn check_as_worker(&self) -> Result<(), StoreError> {

@@ -34,10 +34,6 @@ impl DatabaseFile {
         Self { write_lock, waiting_connection: Arc::default(), file }
     }
 
-    pub(super) fn path(&self) -> Option<&Path> {
-        self.file.as_ref().map(|(path, _)| path.as_path())
-    }
-
     pub(super) fn is_unchanged(&self) -> bool {
         self.file.as_ref().is_none_or(|(path, known)| identity(path) == *known)
     }

@@ -1,6 +1,6 @@
 //! The inbox's handle, and the state that its clones and sessions share.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{Fault, StoreError};
@@ -46,11 +46,6 @@ impl Shared {
     /// The pool's file, for error messages.
     pub(super) fn file(&self) -> PathBuf {
         self.pool.connect_options().get_filename().to_owned()
-    }
-
-    /// The path that SQLite has resolved. `None` for a database in memory, and before the first session.
-    pub(super) fn path(&self) -> Option<&Path> {
-        self.db_file.get()?.path()
     }
 
     pub(super) fn unavailable(&self, call: &'static str, source: sqlx::Error) -> StoreError {

@@ -11,25 +11,24 @@ use crate::liveness::{LivenessLock, LockId, LockState};
 /// Another process may delete the folder or the file before it is locked.
 const ATTEMPTS: usize = 3;
 
-/// `database` is `None` if it is in memory.
-pub(super) fn hold(database: Option<&Path>, id: LockId) -> LivenessLock {
-    let file = database.and_then(|database| {
-        let failed = |error: &io::Error| tracing::debug!(%error, "failed to lock the file that shows that this process runs");
-        LockFile::create(&folder_of(database), id).inspect_err(failed).ok()
-    });
+pub(super) fn hold(database: &Path, id: LockId) -> LivenessLock {
+    let created = folder_of(database).and_then(|folder| LockFile::create(&folder, id));
+    let failed = |error: &io::Error| tracing::debug!(%error, "failed to lock the file that shows that this process runs");
+    let file = created.inspect_err(failed).ok();
     let (state, receiver) =
         watch::channel(if file.is_some() { LockState::Held } else { LockState::Unsupported });
     LivenessLock::new(id, receiver, (state, file))
 }
 
 pub(super) fn is_free(database: &Path, id: LockId) -> bool {
-    remove_if_free(&folder_of(database).join(id.to_string()))
+    folder_of(database).is_ok_and(|folder| remove_if_free(&folder.join(id.to_string())))
 }
 
-fn folder_of(database: &Path) -> PathBuf {
-    let mut folder = database.as_os_str().to_owned();
+/// All paths of a file have the same folder. A database in memory has none.
+fn folder_of(database: &Path) -> io::Result<PathBuf> {
+    let mut folder = database.canonicalize()?.into_os_string();
     folder.push("-processes");
-    folder.into()
+    Ok(folder.into())
 }
 
 /// Returns whether the file was missing or not locked. The shared lock keeps two observers from taking each other for its holder.
@@ -90,15 +89,16 @@ mod tests {
     fn lock_ends_with_its_holder_and_leaves_no_file() {
         let folder = tempfile::tempdir().unwrap();
         let database = folder.path().join("shop.db");
-        let killed = folder_of(&database).join(LockId::random().to_string());
-        fs::create_dir(folder_of(&database)).unwrap();
+        File::create(&database).unwrap();
+        let killed = folder_of(&database).unwrap().join(LockId::random().to_string());
+        fs::create_dir(killed.parent().unwrap()).unwrap();
         File::create(&killed).unwrap();
         let id = LockId::random();
-        let lock = hold(Some(&database), id);
+        let lock = hold(&database, id);
         assert_eq!(lock.held(), Some(id));
         assert!(!is_free(&database, id) && !killed.exists());
         drop(lock);
         assert!(is_free(&database, id));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 }
