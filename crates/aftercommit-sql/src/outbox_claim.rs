@@ -121,6 +121,12 @@ pub(crate) async fn claim<S: WindowStore>(
     Ok(claim.events.into_iter().map(|(_, event)| event).collect())
 }
 
+/// Whether a claim may ignore most of the due events.
+pub(crate) fn is_narrow(wanted: &ClaimRequest<'_>) -> bool {
+    let wants_only_retries = wanted.refused.unwrap_or(false);
+    wanted.newer_than.is_some() || wanted.destinations.is_only() || wants_only_retries
+}
+
 struct Claim<'a, S: WindowStore> {
     store: &'a S,
     token: &'a Token,
@@ -151,11 +157,8 @@ impl<T> Scan<T> {
 
 impl<S: WindowStore> Claim<'_, S> {
     async fn search(&mut self, hint: &ScanHint<Cursor<S::Time>>) -> Result<(), StoreError> {
-        let ClaimRequest { newer_than, destinations, refused, .. } = self.wanted;
-        let wants_only_retries = refused.unwrap_or(false);
-        let is_narrow = newer_than.is_some() || destinations.is_only() || wants_only_retries;
         // The hint describes only claims for nearly all due events.
-        if is_narrow {
+        if is_narrow(&self.wanted) {
             return self.scan(None).await.map(drop);
         }
         if let Some(cursor) = hint.start() {

@@ -55,6 +55,15 @@ pub(super) fn has_other_rule(scope: &Scope) -> String {
     format!("substr(envelope, {}, 16) <> '{rule:016x}'", BEFORE_RULE.len() + 1)
 }
 
+/// Returns a row if the consumer has any. As in [`listing`], the list and the order select the index.
+pub(super) fn any_row(dialect: &Dialect, scope: &Scope) -> String {
+    let consumer = (dialect.text)(scope.consumer.as_str());
+    let index = dialect.using("by_consumer");
+    format!(
+        "SELECT 1 FROM {{failures}} {index} WHERE consumer_name IN ({consumer}, {consumer}) ORDER BY consumer_name LIMIT 1"
+    )
+}
+
 /// Reads the rows of a [`listing`], and skips any that begin with a text.
 pub(super) fn listed(rows: &[Row]) -> Vec<Listed> {
     rows.iter()

@@ -96,6 +96,8 @@ struct Cache {
     next_id: i64,
     unlisted: Vec<Range<i64>>,
     listed_rows: usize,
+    /// Whether the last listing of [`NEWEST`] was empty.
+    is_empty: bool,
     /// The id below which the rotation continues, and the time of its last page.
     rotation: Option<(i64, Instant)>,
     last_recheck: Option<Instant>,
@@ -113,6 +115,11 @@ impl<'a> ChangedKeys<'a> {
     pub(super) async fn lock(scope: &'a Scope) -> Option<Self> {
         let rule = scope.key_rule.as_deref().filter(|_| scope.blocks_keys)?;
         Some(Self { scope, rule, cache: rule.cache::<Mutex<Cache>>()?.lock().await })
+    }
+
+    /// Whether the last refresh found neither a retry nor a dead letter.
+    pub(super) fn found_no_rows(&self) -> bool {
+        self.scope.dead_letters_block && self.cache.is_empty
     }
 
     /// Whether this is the current key of a row that is stored under another.
@@ -135,6 +142,7 @@ impl<'a> ChangedKeys<'a> {
         newest: Vec<Listed>,
     ) -> Result<(), StoreError> {
         let began = Instant::now();
+        self.cache.is_empty = newest.is_empty();
         let known = self.cache.next_id;
         let next_id = newest.iter().map(|(id, _)| id + 1).fold(known.max(1), i64::max);
         let older = self.update(db, &NEWEST, newest).await?;

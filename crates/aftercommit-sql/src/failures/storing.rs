@@ -8,7 +8,7 @@ use aftercommit_core::{FailureClass, MessageId, StoreError};
 use aftercommit_inbox::driver::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, Trigger, cause};
 use time::format_description::well_known::Rfc3339;
 
-use super::blocking_rows::{listed, listing};
+use super::blocking_rows::{any_row, listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
 use super::keys::{blocking_dead_letter, has_waiting, key_ids, reschedule};
 use super::{auto_replays, envelope, successors, triggers};
@@ -261,6 +261,10 @@ pub(crate) async fn blocked(
     let Some(mut changed) = ChangedKeys::lock(scope).await else {
         return Ok(key_ids(&db.read(CALL, &sql).await?));
     };
+    // Planning the full query takes several times as long.
+    if changed.found_no_rows() && db.read(CALL, &any_row(db.dialect(), scope)).await?.is_empty() {
+        return Ok(Vec::new());
+    }
     let rows = db.read(CALL, &format!("{sql}; {}", listing(db.dialect(), scope, &NEWEST))).await?;
     changed.refresh(db, listed(&rows)).await?;
     Ok(key_ids(&rows).into_iter().chain(keys.iter().copied().filter(|key| changed.blocks(*key))).collect())

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 
 use super::super::fault;
 use super::{PgOutbox, row};
-use crate::outbox_claim::{Found, Window, WindowStore};
+use crate::outbox_claim::{Found, Window, WindowStore, is_narrow};
 
 const CALL: &str = "claiming events";
 
@@ -26,6 +26,8 @@ pub(super) struct Search<'a> {
 pub(super) struct Outcome {
     started: Instant,
     may_search: bool,
+    /// Whether the window begins with the first of all due events.
+    is_first_window: bool,
 }
 
 impl Outcome {
@@ -40,7 +42,13 @@ impl Outcome {
             .map_err(|source| fault::error(Fault::Schema, CALL, source))?;
         let events = &claim.found.events;
         let bytes: usize = events.iter().map(|(_, event)| event.size).sum();
-        outbox.heads.record(heads, events.len() >= wanted.limit || bytes >= wanted.bytes, Instant::now());
+        let is_full = events.len() >= wanted.limit || bytes >= wanted.bytes;
+        let has_seen_all = self.is_first_window && claim.found.end.is_none();
+        if has_seen_all && !is_full {
+            outbox.heads.forget();
+        } else {
+            outbox.heads.record(heads, is_full, Instant::now());
+        }
         if self.may_search && claim.found.end.is_some() {
             outbox.heads.record_search(self.started, self.started.elapsed());
         }
@@ -89,7 +97,8 @@ impl PgOutbox {
             .bind(may_search)
             .bind(i64::try_from(wanted.max_payload).unwrap_or(i64::MAX))
             .persistent(self.inbox.options().named_statements);
-        Search { query, outcome: Outcome { started, may_search } }
+        let is_first_window = window.after.is_none() && !is_narrow(wanted);
+        Search { query, outcome: Outcome { started, may_search, is_first_window } }
     }
 }
 

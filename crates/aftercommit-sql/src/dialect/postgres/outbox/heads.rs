@@ -103,6 +103,11 @@ impl Heads {
         }
     }
 
+    /// Follows the end of a backlog. The anchors would only slow down the claims of new events.
+    pub(super) fn forget(&self) {
+        self.0.lock().queues.clear();
+    }
+
     /// Whether a claim may search the index for other queues. Otherwise it uses the remembered ones.
     pub(super) fn may_search(&self, now: Instant) -> bool {
         let state = self.0.lock();
