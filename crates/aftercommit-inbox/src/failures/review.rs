@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::driver::{chain, inert};
 use aftercommit_core::{Fault, StoreError};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::auto_replays::{AutoReplays, Provisional};
 use super::{PendingReplay, Storage, Trigger, refusals};
@@ -70,12 +70,19 @@ pub(crate) async fn review(context: Arc<Context>) {
 
 impl Review<'_> {
     async fn wait(&self, search_time: Duration) {
-        sleep((search_time * IDLE_FACTOR).min(MAX_INTERVAL).saturating_sub(INTERVAL)).await;
-        // A message that waits for traffic is as late as a probe would be.
-        let probe_delay = probe_delay(&self.context.policy.retry).max(MIN_INTERVAL);
-        let interval = if self.auto_replays.has_provisional() { probe_delay } else { INTERVAL };
-        let _ =
-            timeout_at(self.context.settings.ticks.next(interval), self.auto_replays.stored.notified()).await;
+        let due = async {
+            sleep((search_time * IDLE_FACTOR).min(MAX_INTERVAL).saturating_sub(INTERVAL)).await;
+            // A message that waits for traffic is as late as a probe would be.
+            let probe_delay = probe_delay(&self.context.policy.retry).max(MIN_INTERVAL);
+            let interval = if self.auto_replays.has_provisional() { probe_delay } else { INTERVAL };
+            sleep_until(self.context.settings.ticks.next(interval)).await;
+        };
+        // However slow the search is, a series must be found before the first success after it confirms its dead letters.
+        tokio::select! {
+            biased;
+            () = self.auto_replays.stored.notified() => {}
+            () = due => {}
+        }
     }
 
     async fn run_triggered(&mut self, search_time: &mut Duration) -> Result<(), StoreError> {
