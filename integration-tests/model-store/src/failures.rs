@@ -14,6 +14,7 @@ pub(crate) mod table;
 
 // These have no SQL, so the model runs the product's code. A dependency on that crate would need them to be public.
 #[path = "../../../crates/aftercommit-sql/src/failures/changed_keys.rs"]
+#[allow(dead_code, reason = "the model has no query to skip")]
 mod changed_keys;
 #[path = "../../../crates/aftercommit-sql/src/failures/envelope.rs"]
 mod envelope;

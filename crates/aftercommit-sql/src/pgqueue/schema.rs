@@ -26,7 +26,7 @@ macro_rules! tables {
 const TABLES: [(&str, &str); 6] =
     tables!("broker", "queues", "exchanges", "routes", "messages", "publishers");
 
-/// The condition that `owner.sql` has run. Earlier releases can use the tables all the same, so it does not change the version.
+/// The condition that `0004/queue.sql` has run. Earlier releases can use the tables all the same, so it does not change the version.
 const HAS_OWNERS: &str = "EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('aftercommit_queue_queues') AND attname = 'owner')";
 
 /// The schema of the search path that has the tables, or else its first.
@@ -53,7 +53,7 @@ fn script(schema: &str) -> String {
     let steps = format!(
         "{tables}IF NOT {HAS_OWNERS} THEN\n{}END IF;\n\
          INSERT INTO aftercommit_queue_broker (version) VALUES ({VERSION}) ON CONFLICT DO NOTHING;\n",
-        include_str!("../../migrations/postgres/queue/owner.sql")
+        include_str!("../../migrations/postgres/0004/queue.sql")
     );
     let steps = grants::around(&steps, &TABLES.map(|(table, _)| table));
     format!(include_str!("../../migrations/postgres/script.sql"), schema = schema, steps = steps)

@@ -56,6 +56,8 @@ async fn killed(setup: Setup) -> TestResult {
         let events: Result<Vec<_>, _> = batch.iter().map(|id| setup.event(id)).collect();
         setup.database.append(&events?).await;
         expect_kill(setup.spawn_relay(&setup.url, &["killed", step])?, step).await;
+        // Without its heartbeat, the next relay cannot tell that it has ended, and leaves its batch alone.
+        setup.database.run("DELETE FROM outbox_relays").await;
         setup.database.wait_for_events(done * BATCH, "claims = 1").await;
     }
     // Only the last relay marked its batch.

@@ -83,8 +83,9 @@ async fn stopped_source_prevents_pruning_until_it_is_forgotten<S: FullStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let (store, name) = (ctx.database.store().await?, &ctx.subscription.consumer);
-    store.record_progress(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
     let consumer = ctx.start(ctx.leased(succeed).await?.0.set(|consumer| consumer.retention(AGE))).await?;
+    // Recorded before the start, it would count as a source that this one replaces.
+    store.record_progress(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
     ctx.send(message("old")).await?;
     ctx.until_effects(1).await?;
     // Alone, this source would have pruned a second earlier.

@@ -63,18 +63,18 @@ async fn leases_are_renewed_while_handlers_hold_the_whole_pool() {
 
     let mut blocker = shop.store.begin().await.unwrap();
     sqlx::raw_sql("LOCK handled").execute(&mut *blocker).await.unwrap();
-    shop.until("count(token) > 0 AND min(position) < extract(epoch FROM now() - interval '1 s') * 1e6 FROM aftercommit_queue_messages")
-        .await;
+    shop.until(
+        "min(position) < extract(epoch FROM now() - interval '1 s') * 1e6 FROM aftercommit_queue_messages",
+    )
+    .await;
     let mut taken = Vec::new();
     while store.pool().size() < store.pool().options().get_max_connections() || store.pool().num_idle() > 0 {
         taken.push(store.pool().acquire().await.unwrap());
     }
-    // The oldest lease has outlasted its duration.
+    // The lease on the queue has outlasted its duration. A takeover would have marked the oldest message as delivered.
     let oldest = "aftercommit_queue_messages ORDER BY position LIMIT 1";
-    shop.until(&format!(
-        "deliveries = 1 AND extract(epoch FROM visible_at) > position / 1e6 + 8 FROM {oldest}"
-    ))
-    .await;
+    let lease_end = "(SELECT extract(epoch FROM max(owned_until)) FROM aftercommit_queue_queues)";
+    shop.until(&format!("deliveries = 0 AND {lease_end} > position / 1e6 + 8 FROM {oldest}")).await;
     drop((taken, blocker));
     shop.expect_each_event_once_in_order().await;
     tokio::join!(instance.stop(), relay.stop());
