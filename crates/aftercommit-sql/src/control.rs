@@ -55,13 +55,10 @@ impl ControlTables {
             ];
             format!("({}, {}, {now}, {now})", list(key), list(status), now = clock.now)
         }));
-        let consumers = list(latest.keys().map(|[consumer, ..]| consumer));
         let changes = list(STATUS.map(|column| format!("{column} = {}", dialect.inserted(column))));
         let columns = list(STATUS);
-        let expired = clock.ago(Instance::EXPIRES_AFTER);
         let sql = format!(
-            "DELETE FROM {{instances}} WHERE consumer_name IN ({consumers}) AND seen_at < {expired}; \
-             INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at) VALUES {rows} {} {changes}",
+            "INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at) VALUES {rows} {} {changes}",
             dialect.on_duplicate("consumer_name, source, instance")
         );
         self.0.change(HEARTBEAT, &sql, Durability::Unsynced).await.map(drop)
@@ -161,8 +158,10 @@ impl ConsumerControl for ControlTables {
         let storage = if *failures == FailureStorage::Database { "database" } else { "broker" };
         let counts = [("handled", handled), ("retried", retried), ("dead_lettered", dead_lettered)];
         let sums = list(counts.map(|(column, count)| format!("{column} = {{activity}}.{column} + {count}")));
+        let expired = self.0.dialect().clock.ago(Instance::EXPIRES_AFTER);
         let sql = format!(
-            "DELETE FROM {{activity}} WHERE consumer_name = {consumer} AND minute <= {minute} - {}; \
+            "DELETE FROM {{instances}} WHERE consumer_name = {consumer} AND seen_at < {expired}; \
+             DELETE FROM {{activity}} WHERE consumer_name = {consumer} AND minute <= {minute} - {}; \
              INSERT INTO {{activity}} (consumer_name, source, minute, failure_storage, handled, retried, dead_lettered) \
              VALUES ({consumer}, {source}, {minute}, '{storage}', {handled}, {retried}, {dead_lettered}) \
              {} failure_storage = '{storage}', {sums}",

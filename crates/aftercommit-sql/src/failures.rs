@@ -124,13 +124,15 @@ impl FailureStore for FailureTables {
 
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
         let Dialect { clock, text, .. } = self.db.dialect();
+        let probe = blocking_rows::any_row(self.db.dialect(), consumer);
         let consumer = text(consumer.as_str());
         let overdue = clock.micros_between("min(due_at)", clock.now);
         let sql = format!(
             "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \
              UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
         );
-        let rows = queries::select(&*self.db, "counting stored messages", sql).await?;
+        let has_no_counts = |rows: &[Row]| rows.iter().all(|row| row.int(1).is_none());
+        let rows = queries::poll(&*self.db, "counting stored messages", sql, &probe, has_no_counts).await?;
         let count =
             |name: &str| rows.iter().find(|row| row.text(0) == Some(name)).map_or(0, |row| row.count(1));
         let mut totals = Totals::default();

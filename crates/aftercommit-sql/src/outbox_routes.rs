@@ -9,6 +9,7 @@ use aftercommit_outbox::driver::routes::RouteRecord;
 use time::OffsetDateTime;
 
 use crate::executor::{Dialect, OutboxExecutor, Row, list};
+use crate::sharing::queries;
 use crate::syntax::row_limit;
 
 /// Bounds the length of a statement.
@@ -48,8 +49,8 @@ fn time(call: &str, row: Option<&Row>) -> Result<OffsetDateTime, StoreError> {
 pub(crate) async fn now(outbox: &dyn OutboxExecutor) -> Result<OffsetDateTime, StoreError> {
     const CALL: &str = "reading the database's clock";
     let clock = &outbox.database().dialect().clock;
-    let sql = format!("SELECT {}", (clock.micros_of)(clock.now));
-    time(CALL, outbox.database().select_unguarded(CALL, &sql).await?.first())
+    let sql = format!("SELECT {} AS micros", (clock.micros_of)(clock.now));
+    time(CALL, queries::select(outbox.database(), CALL, sql).await?.first())
 }
 
 pub(crate) async fn read(
@@ -59,12 +60,13 @@ pub(crate) async fn read(
     const CALL: &str = "reading a route's last check";
     let [consumer, source] = key(outbox.database().dialect(), route);
     let sql = format!(
-        "SELECT {}, missing_at IS NOT NULL, version FROM {{routes}} WHERE consumer_name = {consumer} AND source = {source}",
+        "SELECT {} AS micros, missing_at IS NOT NULL AS is_missing, version FROM {{routes}} \
+         WHERE consumer_name = {consumer} AND source = {source}",
         (outbox.database().dialect().clock.micros_of)("verified_at")
     );
     let record =
         |row: &Row| Ok(RouteRecord::new(time(CALL, Some(row))?, row.is_true(1), row.int(2).unwrap_or(0)));
-    outbox.database().select(CALL, &sql).await?.first().map(record).transpose()
+    queries::select(outbox.database(), CALL, sql).await?.first().map(record).transpose()
 }
 
 pub(crate) async fn record_missing(

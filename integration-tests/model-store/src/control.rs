@@ -37,8 +37,8 @@ pub(crate) fn instances(db: &Engine, consumer: Option<&ConsumerName>) -> Vec<Ins
 }
 
 fn heartbeat(db: &mut Engine, mut instance: Instance) -> Executed {
-    let (key, now, expired) = (key_of(&instance), Some(db.now()), Some(db.ago(Instance::EXPIRES_AFTER)));
-    db.instances.delete_where(|_, row| row.consumer == instance.consumer && row.seen_at < expired)?;
+    let key = key_of(&instance);
+    let now = Some(db.now());
     instance.last_error = instance.last_error.map(|error| readable(&error, MAX_ERROR));
     (instance.started_at, instance.seen_at) =
         (db.instances.lock(&key)?.map_or(now, |row| row.started_at), now);
@@ -46,6 +46,8 @@ fn heartbeat(db: &mut Engine, mut instance: Instance) -> Executed {
 }
 
 fn record_activity(db: &mut Engine, mut activity: Activity) -> Executed {
+    let last_listed = Some(db.ago(Instance::EXPIRES_AFTER));
+    db.instances.delete_where(|_, row| row.consumer == activity.consumer && row.seen_at < last_listed)?;
     let key = (activity.consumer.clone(), activity.source.clone(), current_minute(db));
     let expired = key.2 - Activity::MINUTES.cast_signed();
     db.activity

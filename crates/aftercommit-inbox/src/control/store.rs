@@ -33,13 +33,14 @@ pub trait ConsumerControl: Send + Sync {
     /// Returns the instances of one consumer or of all, sorted by consumer, source and id.
     async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError>;
 
-    /// Records an instance's heartbeat, and deletes the consumer's [expired](Instance::EXPIRES_AFTER) instances.
+    /// Records an instance's heartbeat.
     async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError>;
 
     /// Deletes an instance that has stopped.
     async fn deregister(&self, instance: &Instance) -> Result<(), StoreError>;
 
-    /// Adds to the current minute's counts, and deletes the consumer's minutes before the last [`Activity::MINUTES`].
+    /// Adds to the current minute's counts. It also deletes the consumer's minutes before the last [`Activity::MINUTES`], and its
+    /// [expired](Instance::EXPIRES_AFTER) instances.
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError>;
 
     /// Records that a handler call which began `age` ago has succeeded, unless a later one is recorded. A server crash may lose it.

@@ -36,7 +36,7 @@ impl Maintenance {
                 tracing::warn!(consumer = %subscription.consumer, source = %inert(&subscription.source), "{advice}");
                 advisor = None;
             }
-            tokio::time::sleep(every).await;
+            tokio::time::sleep_until(self.settings.ticks.next(every)).await;
         }
     }
 }

@@ -221,9 +221,9 @@ impl RouteCheck {
                 tracing::warn!(error = %inert(chain(&error)), "failed to read the recorded consumers")
             }
         }
-        for index in 0..self.routes.len() {
-            // It precedes the inspection, so that the snapshot's time is no later than what the broker shows.
-            let snapshot = self.routes[index].history.load().await;
+        // They precede the inspections, so that a snapshot's time is no later than what the broker shows. The store combines them.
+        let loads = Vec::from_iter(self.routes.iter_mut().map(|route| route.history.load()));
+        for (index, snapshot) in join_all(loads).await.into_iter().enumerate() {
             let Route { consumer, requirement, .. } = &self.routes[index];
             let inspection = inspect(&*self.broker, consumer, *requirement, CHECK_TIMEOUT);
             let Some(found) = self.stop.run_until_cancelled(inspection).await else { return };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::driver::failures::{KeyId, Scope};
 use async_trait::async_trait;
 
@@ -56,11 +56,11 @@ pub(super) fn has_other_rule(scope: &Scope) -> String {
 }
 
 /// Returns a row if the consumer has any. As in [`listing`], the list and the order select the index.
-pub(super) fn any_row(dialect: &Dialect, scope: &Scope) -> String {
-    let consumer = (dialect.text)(scope.consumer.as_str());
+pub(super) fn any_row(dialect: &Dialect, consumer: &ConsumerName) -> String {
+    let consumer = (dialect.text)(consumer.as_str());
     let index = dialect.using("by_consumer");
     format!(
-        "SELECT 1 FROM {{failures}} {index} WHERE consumer_name IN ({consumer}, {consumer}) ORDER BY consumer_name LIMIT 1"
+        "SELECT 1 AS found FROM {{failures}} {index} WHERE consumer_name IN ({consumer}, {consumer}) ORDER BY consumer_name LIMIT 1"
     )
 }
 

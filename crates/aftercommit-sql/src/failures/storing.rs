@@ -262,7 +262,7 @@ pub(crate) async fn blocked(
         return Ok(key_ids(&db.read(CALL, &sql).await?));
     };
     // Planning the full query takes several times as long.
-    if changed.found_no_rows() && db.read(CALL, &any_row(db.dialect(), scope)).await?.is_empty() {
+    if changed.found_no_rows() && db.read(CALL, &any_row(db.dialect(), &scope.consumer)).await?.is_empty() {
         return Ok(Vec::new());
     }
     let rows = db.read(CALL, &format!("{sql}; {}", listing(db.dialect(), scope, &NEWEST))).await?;

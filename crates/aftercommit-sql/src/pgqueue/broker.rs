@@ -136,11 +136,18 @@ impl PgQueue {
         }
     }
 
+    /// Checks what all queues share. A clean result is reused for [`SERVER_CHECK_INTERVAL`].
     async fn server_findings(&self) -> Result<Vec<Finding>, BrokerError> {
         if self.0.verified_at.lock().is_some_and(|at| at.elapsed() < SERVER_CHECK_INTERVAL) {
             return Ok(Vec::new());
         }
-        let findings = self.checked(schema::findings(self.client()).await)?;
+        let place = format!("{PRODUCT} at {}", self.client().address());
+        let Some(state) = self.state().await? else {
+            return Ok(vec![Finding::refuse(place, "the broker's tables do not exist", error::MIGRATE)]);
+        };
+        // Not a refusal, because a moving consumer still drains its queue.
+        let mut findings = Vec::from_iter(state.is_closed.then(|| Finding::warn(place, CLOSED, REOPEN)));
+        findings.extend(self.checked(schema::findings(self.client()).await)?);
         *self.0.verified_at.lock() = findings.is_empty().then(Instant::now);
         Ok(findings)
     }
@@ -195,13 +202,10 @@ impl Broker for PgQueue {
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
         let mut all =
             findings(subscription, &self.checked(topology::inspect(self.client(), subscription).await)?);
-        let place = format!("{PRODUCT} at {}", self.client().address());
-        let Some(state) = self.state().await? else {
-            all.push(Finding::refuse(place, "the broker's tables do not exist", error::MIGRATE));
-            return Ok(all);
-        };
-        // Not a refusal, because a moving consumer still drains its queue.
-        all.extend(state.is_closed.then(|| Finding::warn(place, CLOSED, REOPEN)));
+        if !all.is_empty() {
+            // The cause may be that the tables are gone.
+            *self.0.verified_at.lock() = None;
+        }
         all.extend(self.server_findings().await?);
         Ok(all)
     }
@@ -250,8 +254,13 @@ impl Broker for PgQueue {
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         const NOT_DELAYED: &str = "token IS NOT NULL OR visible_at <= now()";
+        let client = self.client();
+        // The idle queues of a process share this statement.
+        if self.checked(client.idle_polls.has_messages(client, &subscription.source).await)? == Some(false) {
+            return Ok(Some(0));
+        }
         let _turn = self.0.counting.lock().await;
-        let count = self.checked(topology::count(self.client(), &subscription.source, NOT_DELAYED).await)?;
+        let count = self.checked(topology::count(client, &subscription.source, NOT_DELAYED).await)?;
         count.ok_or_else(|| missing(&subscription.source)).map(Some)
     }
 
@@ -276,6 +285,7 @@ impl Broker for PgQueue {
 #[async_trait]
 impl Handover for PgQueue {
     async fn close(&self, queues: &[&str]) -> Result<Option<String>, BrokerError> {
+        *self.0.verified_at.lock() = None;
         self.checked(handover::close(self.client(), queues).await)
     }
 }

@@ -1,4 +1,4 @@
-//! Sends the periodic queries of all subscriptions as one statement.
+//! Sends the periodic queries of all subscriptions or routes as one statement.
 //!
 //! The queries of one call must have the same columns, with distinct names. Their rows have no order.
 

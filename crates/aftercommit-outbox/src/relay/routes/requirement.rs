@@ -101,13 +101,13 @@ async fn inspect_stated(broker: &dyn Broker, route: &Subscription) -> Result<Fou
 
 /// What the broker does not show counts as present.
 async fn inspect_recorded(broker: &dyn Broker, route: &Subscription) -> Result<Found, BrokerError> {
-    if broker.source_state(route).await? == SourceState::Missing {
+    let findings = if route.bindings.is_empty() { None } else { Some(broker.check(route).await) };
+    let is_verified = matches!(&findings, Some(Ok(findings)) if findings.is_empty());
+    if !is_verified && broker.source_state(route).await? == SourceState::Missing {
         return Ok(Found::Missing(format!("its source {} is missing", route.source)));
     }
-    if route.bindings.is_empty() {
-        return Ok(Found::Present);
-    }
-    Ok(describe(&broker.check(route).await?, Severity::Refuse).map_or(Found::Present, Found::Missing))
+    let findings = findings.transpose()?.unwrap_or_default();
+    Ok(describe(&findings, Severity::Refuse).map_or(Found::Present, Found::Missing))
 }
 
 fn describe(findings: &[Finding], severity: Severity) -> Option<String> {

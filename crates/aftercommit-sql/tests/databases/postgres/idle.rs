@@ -1,13 +1,14 @@
-//! The statements of idle consumers and relays in their first minute, which has the most.
+//! The statements of idle consumers and relays. Their first minute has the most.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use aftercommit_conformance::driver::store::StoreSandbox as _;
-use aftercommit_core::Subscription;
+use aftercommit_core::{Broker, Subscription};
 use aftercommit_inbox::{Consumer, Retention, Running};
 use aftercommit_outbox::Relay;
+use aftercommit_sql::pgqueue::{Config, PgQueue};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -98,6 +99,43 @@ async fn idle_relay_adds_one_statement_for_each_poll() {
     let (without, with) = tokio::join!(statements_per_minute(4, 1, false), statements_per_minute(4, 1, true));
     let counts = format!("four consumers: {without}; with a relay: {with}");
     println!("{counts}");
-    // Three lanes poll four times a second. The rest are heartbeats and maintenance.
-    assert!((without + 500..=without + 1300).contains(&with), "{counts}");
+    // The lanes share four polls a second. The rest are heartbeats and maintenance.
+    assert!((without + 200..=without + 500).contains(&with), "{counts}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_process_with_postgres_as_its_broker_sends_at_most_600_statements_a_minute() {
+    let sandbox = shared_sandbox().await;
+    let count = Arc::<AtomicUsize>::default();
+    let server = counting_proxy(sandbox.server(), Arc::clone(&count)).await;
+    let url = format!(
+        "postgres://{}@127.0.0.1:{}/{}?sslmode=disable&schema={}",
+        server.get_username(),
+        server.get_port(),
+        server.get_database().unwrap(),
+        sandbox.schema()
+    );
+    let broker: Arc<dyn Broker> = Arc::new(PgQueue::connect(Config::new(&url).unwrap()).await.unwrap());
+    let store = sandbox.store_at(server, 10, sandbox.options());
+    store.migrate().await.unwrap();
+    let mut running = Vec::new();
+    for name in ["billing", "mail", "shipping"] {
+        let subscription = Subscription::topic(name, "orders").unwrap().ordered();
+        broker.declare(&subscription).await.unwrap();
+        let consumer = Consumer::new(store.clone(), Recorder::default()).circuit_breaker();
+        running.push(consumer.start_all(Arc::clone(&broker), vec![subscription]).await.unwrap());
+    }
+    let running = running.into_iter().reduce(Running::join).unwrap();
+    let relay = Relay::new(store.outbox()).start(broker).await.unwrap();
+    // A new instance reports its progress more often.
+    sleep(Duration::from_secs(50)).await;
+    count.store(0, SeqCst);
+    sleep(Duration::from_mins(1)).await;
+    let statements = count.load(SeqCst);
+    println!("{statements} statements");
+    assert!((240..=600).contains(&statements), "{statements}");
+    assert_eq!(running.health().not_ready(), []);
+    stop(running).await;
+    relay.until(async {}).await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
