@@ -119,8 +119,8 @@ async fn idle_process_with_postgres_as_its_broker_sends_at_most_600_statements_a
     let store = sandbox.store_at(server, 10, sandbox.options());
     store.migrate().await.unwrap();
     let mut running = Vec::new();
-    for name in ["billing", "mail", "shipping"] {
-        let subscription = Subscription::topic(name, "orders").unwrap().ordered();
+    for (name, topic) in [("billing", "orders"), ("mail", "users"), ("shipping", "payments")] {
+        let subscription = Subscription::topic(name, topic).unwrap().ordered();
         broker.declare(&subscription).await.unwrap();
         let consumer = Consumer::new(store.clone(), Recorder::default()).circuit_breaker();
         running.push(consumer.start_all(Arc::clone(&broker), vec![subscription]).await.unwrap());
