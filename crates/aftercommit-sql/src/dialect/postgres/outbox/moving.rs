@@ -45,10 +45,15 @@ const PUBLISHED: &str = "UPDATE {events} AS e SET status = 'published', publishe
     WITH ORDINALITY AS moved (first_queue, last_queue, envelope, key, id, number) \
     WHERE event_id = id AND EXISTS (TABLE base) RETURNING number, first_queue, last_queue, envelope, key, e.payload AS body";
 
-/// What an outbox knows about the broker's database.
+/// What the moves of one outbox share.
 #[derive(Default)]
-pub(super) struct MoveState(Mutex<Known>);
+pub(super) struct MoveState {
+    known: Mutex<Known>,
+    /// Held during a move, which may lock the first event of every aggregate. Another lane would search the whole backlog in vain.
+    turn: tokio::sync::Mutex<()>,
+}
 
+/// What an outbox knows about the broker's database.
 #[derive(Default)]
 struct Known {
     /// The outbox's own value of [`DATABASE`].
@@ -59,7 +64,7 @@ struct Known {
 
 impl MoveState {
     fn suspend(&self) {
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         known.database = None;
         known.suspended_until = Some(Instant::now() + SUSPENSION);
     }
@@ -68,7 +73,7 @@ impl MoveState {
     fn report(&self, error: &StoreError) {
         let is_lasting = error.fault() == Fault::Refused;
         let error = inert(chain(error));
-        if is_lasting && !std::mem::replace(&mut self.0.lock().has_warned, true) {
+        if is_lasting && !std::mem::replace(&mut self.known.lock().has_warned, true) {
             tracing::warn!(
                 %error,
                 "publishing events instead of moving them, which is slower; give the database's role the broker's privileges"
@@ -86,7 +91,7 @@ impl PgOutbox {
         wanted: &ClaimRequest<'_>,
     ) -> Result<Option<Moved>, StoreError> {
         let Some(client) = target.tables.get::<Client>() else { return Ok(None) };
-        if self.moves.0.lock().suspended_until.is_some_and(|until| Instant::now() < until) {
+        if self.moves.known.lock().suspended_until.is_some_and(|until| Instant::now() < until) {
             return Ok(None);
         }
         if !self.prepare_claim(wanted).await? {
@@ -103,6 +108,7 @@ impl PgOutbox {
             topic_prefix: &target.topic_prefix,
             moved: Mutex::default(),
         };
+        let _turn = self.moves.turn.lock().await;
         // A move has no lease.
         let result =
             outbox_claim::claim(&mover, &self.claims, &Token::new("", 0), Duration::ZERO, wanted).await;
@@ -129,11 +135,11 @@ impl PgOutbox {
             return Ok(None);
         };
         let is_local = |known: &Known| known.database.as_ref() == Some(&routing.database);
-        if !is_local(&self.moves.0.lock()) {
+        if !is_local(&self.moves.known.lock()) {
             let rows = self.inbox.select_unguarded(CALL, &format!("SELECT {DATABASE}")).await?;
-            self.moves.0.lock().database = rows.first().map(|row| row.string(0));
+            self.moves.known.lock().database = rows.first().map(|row| row.string(0));
         }
-        if is_local(&self.moves.0.lock()) {
+        if is_local(&self.moves.known.lock()) {
             return Ok(Some(routing));
         }
         // The server may have restarted since the routing was read.
@@ -270,7 +276,7 @@ impl WindowStore for Mover<'_> {
         }
         if is_outdated {
             self.client.forget_routing_unless(None);
-            outbox.moves.0.lock().database = None;
+            outbox.moves.known.lock().database = None;
             return Ok(found);
         }
         moved.events += plan.ids.len();
