@@ -23,6 +23,7 @@ struct SourceWatch<'a> {
     /// The source's identity, once the database has it too.
     id: Option<String>,
     missing_since: Option<Instant>,
+    has_declared: bool,
     /// Logged once, however often it recurs.
     declare_error: Option<String>,
 }
@@ -30,9 +31,19 @@ struct SourceWatch<'a> {
 impl Maintenance {
     /// Runs until it is cancelled, or the subscription has ended.
     pub(super) async fn watch_source(self: Arc<Self>) {
-        let mut watch = SourceWatch { context: &self, id: None, missing_since: None, declare_error: None };
+        let mut watch = SourceWatch {
+            context: &self,
+            id: None,
+            missing_since: None,
+            has_declared: false,
+            declare_error: None,
+        };
         loop {
             watch.check().await;
+            // The new source's identity would otherwise be reported as another loss, after an operator may have acknowledged this one.
+            if std::mem::take(&mut watch.has_declared) {
+                watch.check().await;
+            }
             let checked_at = Instant::now();
             while checked_at.elapsed() < watch.interval() {
                 if !self.tick(pause::INTERVAL).await {
@@ -81,6 +92,7 @@ impl SourceWatch<'_> {
         let consumer = &subscription.consumer;
         let source = inert(&subscription.source);
         let Err(error) = broker.declare(subscription).await else {
+            self.has_declared = true;
             return tracing::warn!(%consumer, %source, "declared the missing source again");
         };
         let error = chain(&error);
