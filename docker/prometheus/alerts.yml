@@ -158,6 +158,21 @@ groups:
         annotations:
           summary: "Outbox events are not being published in time"
           description: Run aftercommit outbox list.
+      - alert: AftercommitRecurringOverdue
+        expr: max by (job) (aftercommit_finding{kind="recurring_overdue"})
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: "A recurring event is overdue"
+          description: Start a relay that declares it. If it was removed, run aftercommit status forget-recurring.
+      # Longer than a deploy takes.
+      - alert: AftercommitRecurringEditWaiting
+        expr: max by (job) (aftercommit_finding{kind="recurring_edit_waiting"})
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Relays declare one recurring event differently, and only one definition is in force"
+          description: Finish the deploy, or give each recurring event its own name.
       - alert: AftercommitOutboxEventsFailed
         expr: max by (job) (aftercommit_finding{kind="outbox_events_failed"})
         labels: {severity: warning}

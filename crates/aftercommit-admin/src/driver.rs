@@ -4,11 +4,13 @@
 
 pub use crate::consumers::ConsumerReport;
 pub use crate::dead_letters::sources::UnreadSource;
+pub use crate::erase::{EraseError, Eraser, Erasure};
 pub use crate::events::{EventAction, EventSelection};
 pub use crate::rebuild::{RebuildError, RebuildProgress};
 pub use crate::recording::Recording;
 pub use crate::retire::{RetireError, RetiredSource, Retirement};
 pub use crate::source_records::SourceRecords;
+pub use crate::status::recurring::RecurringReport;
 pub use crate::trace::Trace;
 
 /// The database's startup checks and its status as findings, without a start.

@@ -22,6 +22,7 @@ mod dead_letters;
 mod deployments;
 mod doctor;
 pub mod driver;
+mod erase;
 mod events;
 mod operation;
 mod rebuild;

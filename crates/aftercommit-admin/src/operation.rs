@@ -65,6 +65,12 @@ pub enum Operation<'a> {
     Rebuild(&'a Rebuild),
     /// Retires a consumer, or one of its sources.
     Retire(&'a Retire),
+    /// Erases the messages of a key or aggregate that have been handled.
+    Erase(&'a str),
+    /// Erases them, including the unhandled ones.
+    ForcedErase(&'a str),
+    /// Forgets a recurring event.
+    ForgetRecurring(&'a str),
 }
 
 impl Operation<'_> {
@@ -98,6 +104,9 @@ impl Operation<'_> {
                 let ranges = Vec::from_iter(losses.iter().map(|it| it.loss.to_string()));
                 format!("losses of {consumer}: {}", ranges.join("; "))
             }
+            Self::Erase(key) => format!("key {key:?}"),
+            Self::ForcedErase(key) => format!("key {key:?}, including unhandled messages"),
+            Self::ForgetRecurring(name) => format!("recurring event {name}"),
             Self::ForgetRelays => "the relays that are not running".to_owned(),
             Self::Rebuild(Rebuild { consumer, tables, allows_triggers, .. }) => {
                 let triggers = if *allows_triggers { ", allowing triggers" } else { "" };
@@ -126,7 +135,8 @@ impl Operation<'_> {
             Self::DeadLetter(query) => ("dead-letter", query.message_id.clone()),
             Self::Move(..) => ("move", None),
             Self::Prune(..) => ("prune", None),
-            Self::Forget(..) | Self::ForgetRelays => ("forget", None),
+            Self::Forget(..) | Self::ForgetRelays | Self::ForgetRecurring(_) => ("forget", None),
+            Self::Erase(_) | Self::ForcedErase(_) => ("erase", None),
             Self::Acknowledge(..) => ("acknowledge", None),
             Self::Rebuild(_) => ("rebuild", None),
             Self::Retire(_) => ("retire", None),
@@ -155,12 +165,15 @@ fn messages(query: &Query, storage: FailureStorage) -> String {
         condition("key", query.key.as_deref().map(String::from_utf8_lossy)),
         match query.cause.as_deref() {
             Some("") => ", without an error".to_owned(),
-            cause => condition("cause", cause),
+            // A cause is an error's text, which may quote a message and would outlast its erasure.
+            Some(_) => ", with one cause".to_owned(),
+            None => String::new(),
         },
         condition("error containing", query.error.as_ref()),
         condition("older than", query.older_than),
         condition("newer than", query.newer_than),
         condition("aggregate", query.aggregate_id.as_ref()),
+        condition("key or aggregate", query.key_or_aggregate.as_ref()),
         condition("correlation id", query.correlation_id.as_ref()),
         condition("rows", query.rows.as_ref()),
     ];
@@ -179,6 +192,7 @@ fn events(action: EventAction, filter: &OutboxFilter) -> String {
         condition("older than", filter.older_than),
         condition("newer than", filter.newer_than),
         condition("key", filter.key.as_deref().map(String::from_utf8_lossy)),
+        condition("key or aggregate", filter.key_or_aggregate.as_ref()),
         condition("correlation id", filter.correlation_id.as_ref()),
         condition("ids", filter.ids.as_ref()),
         condition("positions", filter.positions.as_ref()),

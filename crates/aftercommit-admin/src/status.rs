@@ -16,6 +16,7 @@ mod instances;
 mod messages;
 mod monitor;
 mod outbox;
+pub(crate) mod recurring;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,7 @@ impl Status {
             instances::evaluate(reports, planned),
             messages::evaluate(reports, backlogs, planned),
             outbox::evaluate(reports, backlogs),
+            recurring::evaluate(reports),
             unreadable(reports, backlogs),
         ]
         .concat();
@@ -104,6 +106,7 @@ fn unreadable(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
         reports.sources.as_ref().err(),
         reports.losses.as_ref().err(),
         reports.relays.as_ref().err(),
+        reports.recurring.as_ref().err(),
         backlogs.stored.as_ref().err(),
         backlogs.blocked.as_ref().err(),
         backlogs.events.as_ref().err(),

@@ -8,6 +8,7 @@ pub(crate) mod consumer;
 mod dlq;
 mod doctor;
 mod duration;
+mod erase;
 pub(crate) mod inbox;
 mod init;
 mod lab;
@@ -33,6 +34,7 @@ pub(crate) use dlq::{
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use duration::{format_age, format_duration, parse_duration};
+pub(crate) use erase::EraseArgs;
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
 pub(crate) use init::InitArgs;
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
@@ -48,7 +50,8 @@ Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
        selected message; `inbox reconcile` or `mirror verify` found a difference; `show` found no such message; `doctor` or
-       `mirror check` found a risk; `status` has a finding; `consumer pause --wait` timed out; a sample of `consume --try` failed
+       `mirror check` found a risk; `status` has a finding; `consumer pause --wait` timed out; a sample of `consume --try` failed;
+       `erase` found unhandled messages
   2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
@@ -96,6 +99,8 @@ pub(crate) enum Command {
     Outbox(Box<OutboxArgs>),
     /// Inspect or prune an inbox, or compare two services' databases
     Inbox(Box<InboxArgs>),
+    /// Delete the messages of one key or aggregate from all tables, for example a customer's personal data
+    Erase(Box<EraseArgs>),
     /// Print a shell completion script
     #[command(
         after_help = "Example:\n  aftercommit completions bash > ~/.local/share/bash-completion/completions/aftercommit"
@@ -118,6 +123,7 @@ impl Command {
             Self::Consumer(args) => args.command.target().json,
             Self::Status(args) => args.target().json,
             Self::Audit(args) => args.json,
+            Self::Erase(args) => args.target.json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
             Self::Mirror(args) => args.command.tables().json,
@@ -151,6 +157,7 @@ impl Command {
             Self::Dlq(args) => args.command.notes(),
             Self::Outbox(args) => args.command.events().connection.notes(),
             Self::Audit(args) => args.connection.notes(),
+            Self::Erase(args) => args.target.connection.notes_with_broker(args.broker.as_deref()),
             Self::Consumer(args) => args.command.target().connection.notes(),
             Self::Inbox(args) => match &args.command {
                 InboxCommand::Records(command) => command.records().connection.notes(),

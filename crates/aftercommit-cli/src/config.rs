@@ -17,6 +17,8 @@ pub(crate) mod process;
 #[cfg(feature = "config")]
 mod read;
 #[cfg(feature = "config")]
+mod recurring;
+#[cfg(feature = "config")]
 mod relay;
 #[cfg(feature = "config")]
 mod root;
@@ -37,10 +39,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use aftercommit::Subscription;
 use aftercommit::core::driver::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
 use aftercommit::driver::{PRODUCTS, Product};
+use aftercommit::{Recurring, Subscription};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 use aftercommit_mirror::Mirror;
@@ -82,6 +84,8 @@ pub(crate) struct Config {
     pub(crate) posting: Option<Posting>,
     /// `None` if the file lacks the key.
     relay: Option<RelayTable>,
+    /// A relay that is given this file appends their occurrences.
+    pub(crate) recurring: Vec<Recurring>,
     pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
     /// `None` if the file leaves it to the default, which is on.

@@ -17,6 +17,7 @@ mod database;
 mod demo;
 mod dlq;
 mod doctor;
+mod erase;
 mod exit;
 mod inbox;
 #[cfg(feature = "_database")]
@@ -107,6 +108,7 @@ async fn run(command: Command) -> ExitCode {
         #[cfg(not(feature = "console"))]
         Command::Console(_) => Err(CommandError::NotCompiled(vec!["console"])),
         Command::Status(args) => status::run(&args).await,
+        Command::Erase(args) => erase::run(&args).await,
         Command::Audit(args) => audit::run(&args).await,
         Command::Publish(args) => publish::run(&args).await,
         Command::Doctor(args) => doctor::run(&args).await,

@@ -11,7 +11,7 @@ use aftercommit::driver::Program;
 use aftercommit::inbox::InboxStore;
 use aftercommit::outbox::driver::HasOutbox;
 use aftercommit::outbox::{OutboxStore, Relay};
-use aftercommit::{Broker, ServiceError};
+use aftercommit::{Broker, Recurring, ServiceError};
 use aftercommit_diagnostics::command::CommandError;
 use aftercommit_diagnostics::shell_quote;
 
@@ -48,8 +48,13 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
         let Some((database, previous_broker)) = startup::retry(&program, open).await? else {
             return Ok(exit::OK);
         };
-        let job =
-            Job { broker_url: &broker_url, previous_broker, settings: &settings, store_args: &store_args };
+        let job = Job {
+            broker_url: &broker_url,
+            previous_broker,
+            settings: &settings,
+            recurring: config.map_or(&[], |config| &config.recurring),
+            store_args: &store_args,
+        };
         let result: Result<(), CommandError> = with_store!(&database, |store| job.run(&program, store).await);
         database.close().await;
         result.map(|()| exit::OK)
@@ -69,6 +74,7 @@ struct Job<'a> {
     previous_broker: Option<Arc<dyn Broker>>,
     /// The later ones take precedence.
     settings: &'a [&'a RelaySettings],
+    recurring: &'a [Recurring],
     store_args: &'a StoreArgs,
 }
 
@@ -82,6 +88,7 @@ impl Job<'_> {
         for (index, settings) in self.settings.iter().enumerate() {
             relay = settings.apply(relay, &self.settings[index + 1..])?;
         }
+        relay = self.recurring.iter().cloned().fold(relay, Relay::recurring);
         if let Some(broker) = self.previous_broker {
             relay = relay.previous_broker(broker);
         }

@@ -1,6 +1,9 @@
-//! `status`, `status acknowledge` and `status forget-relays`.
+//! `status` and its subcommands.
 
-use aftercommit::admin::status::{Finding, Kind, Severity};
+mod recurring;
+
+use aftercommit::admin::driver::RecurringReport;
+use aftercommit::admin::status::{Finding, Kind, Severity, Status};
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::driver::facts::LossKind;
 use aftercommit::core::driver::inert;
@@ -31,14 +34,21 @@ pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CommandError> {
             Some(StatusCommand::Acknowledge { consumer, .. }) => {
                 acknowledge(admin, consumer, target.json, stop).await
             }
+            Some(StatusCommand::ForgetRecurring { name, .. }) => {
+                recurring::forget(admin, name, target.json, stop).await
+            }
             Some(StatusCommand::ForgetRelays(_)) => forget_relays(admin, target.json, stop).await,
         })
         .await
 }
 
 async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CommandError> {
-    let mut status = admin.status().await.map_err(failed)?;
+    let backlogs = admin.backlogs().await.map_err(failed)?;
+    let reports = admin.reports().await.map_err(failed)?;
+    let mut status = Status::of(&reports, &backlogs);
+    let mut recurring = RecurringReport::all(&reports);
     if let Some(consumer) = &args.consumer {
+        recurring.clear();
         let consumer = &known::stored_name(admin, consumer).await;
         status = status.of_consumer(consumer);
         if status.findings.is_empty() {
@@ -55,12 +65,17 @@ async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CommandError> {
         exit::OK
     };
     if args.target().json {
-        output::out(json!({ "findings": Vec::from_iter(findings.iter().map(to_json)), "exitCode": code }));
-    } else if findings.is_empty() {
+        let findings = Vec::from_iter(findings.iter().map(to_json));
+        let recurring = Vec::from_iter(recurring.iter().map(recurring::to_json));
+        output::out(json!({ "findings": findings, "recurring": recurring, "exitCode": code }));
+        return Ok(code);
+    }
+    if findings.is_empty() {
         output::out("nothing needs attention");
     } else {
         output::out(Vec::from_iter(findings.iter().map(to_text)).join("\n\n"));
     }
+    recurring::print(&recurring);
     Ok(code)
 }
 

@@ -107,6 +107,19 @@ pub trait Broker: Send + Sync {
         Err(ConfigError::Invalid { what: "the retirement", reason }.into())
     }
 
+    /// Deletes the messages with this key or aggregate id from all queues, or only counts them in a dry run, and returns their number.
+    /// Returns `None`, as by default, if the broker cannot delete single messages.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable or denies access.
+    ///
+    /// # Cancel safety
+    /// If cancelled, some of them may remain; another call deletes those.
+    async fn erase(&self, key: &str, is_dry_run: bool) -> Result<Option<u64>, BrokerError> {
+        let _ = (key, is_dry_run);
+        Ok(None)
+    }
+
     /// Whether any client has the subscription open and so shares its messages, even as a standby. A missing source has no reader.
     /// Returns `None`, as by default, if the broker cannot tell or does not tell this user.
     ///

@@ -68,7 +68,8 @@ pub mod environment {
 /// What consumers and relays record about themselves, so that operators can be told what needs attention.
 pub mod facts {
     pub use crate::facts::{
-        Condition, ConditionKind, HEARTBEAT_INTERVAL, Loss, LossKind, RelayHeartbeat, process_name,
+        Condition, ConditionKind, HEARTBEAT_INTERVAL, Loss, LossKind, RecurringRecord, RelayHeartbeat,
+        process_name,
     };
 }
 

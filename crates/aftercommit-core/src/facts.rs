@@ -1,5 +1,6 @@
 //! What consumers and relays record about themselves, so that operators can be told what needs attention.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -120,6 +121,8 @@ pub struct RelayHeartbeat {
     pub has_stopped: bool,
     /// Which events it publishes, and where. `None` if the stored heartbeat lacks it.
     pub target: Option<RelayTarget>,
+    /// The [definition](RecurringRecord::definition) of each recurring event that it declares, by name.
+    pub recurring: BTreeMap<String, String>,
 }
 
 impl RelayHeartbeat {
@@ -127,6 +130,36 @@ impl RelayHeartbeat {
     #[must_use]
     pub fn process(&self) -> &str {
         self.id.rsplit_once(':').map_or(&self.id, |(process, _)| process)
+    }
+}
+
+/// How far a recurring event has been appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecurringRecord {
+    /// The name.
+    pub name: String,
+    /// The cron expression, time zone, type and topic that are in force, in words. Relays compare it with their own.
+    pub definition: String,
+    /// The time of the first occurrence that has been neither appended nor skipped.
+    pub next_at: OffsetDateTime,
+    /// The time of the last occurrence that was appended.
+    pub last_at: Option<OffsetDateTime>,
+    /// Whether that occurrence still waits to be published. A failed event does not.
+    pub is_last_pending: bool,
+}
+
+impl RecurringRecord {
+    /// Creates the record of a recurring event that has not occurred yet.
+    #[must_use]
+    pub const fn new(name: String, definition: String, next_at: OffsetDateTime) -> Self {
+        Self { name, definition, next_at, last_at: None, is_last_pending: false }
+    }
+
+    /// Whether this relay declares it with the definition that is in force.
+    #[must_use]
+    pub fn is_declared_by(&self, relay: &RelayHeartbeat) -> bool {
+        relay.recurring.get(&self.name) == Some(&self.definition)
     }
 }
 

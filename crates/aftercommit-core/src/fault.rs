@@ -1,6 +1,6 @@
 //! Database errors, classified by how to recover from them.
 
-use crate::BoxError;
+use crate::{BoxError, Duplicate};
 
 /// The class of a database error. Exhaustive, because the consumer and the relay must handle every variant; adding one
 /// is a breaking change.
@@ -50,6 +50,7 @@ impl Fault {
 pub struct StoreError {
     fault: Fault,
     what: String,
+    duplicate: Option<Box<Duplicate>>,
     #[source]
     source: Option<BoxError>,
 }
@@ -58,7 +59,7 @@ impl StoreError {
     /// Creates an error. `what` names the failed operation, or the problem and its fix.
     #[must_use]
     pub fn new(fault: Fault, what: impl Into<String>) -> Self {
-        Self { fault, what: what.into(), source: None }
+        Self { fault, what: what.into(), duplicate: None, source: None }
     }
 
     /// Adds the driver's error.
@@ -66,6 +67,19 @@ impl StoreError {
     pub fn with_source(mut self, source: impl Into<BoxError>) -> Self {
         self.source = Some(source.into());
         self
+    }
+
+    /// Records what an outbox has refused as a duplicate.
+    #[must_use]
+    pub fn with_duplicate(mut self, duplicate: Duplicate) -> Self {
+        self.duplicate = Some(Box::new(duplicate));
+        self
+    }
+
+    /// Returns the id or sequence for which the outbox has refused an event. Roll the transaction back, as after any other error.
+    #[must_use]
+    pub fn duplicate(&self) -> Option<&Duplicate> {
+        self.duplicate.as_deref()
     }
 
     /// Returns the class of this error.

@@ -131,6 +131,10 @@ impl<W: BrokerWrapper> Broker for W {
         self.inner().retire(subscription).await
     }
 
+    async fn erase(&self, key: &str, is_dry_run: bool) -> Result<Option<u64>, BrokerError> {
+        self.inner().erase(key, is_dry_run).await
+    }
+
     async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {
         self.inner().has_readers(subscription).await
     }

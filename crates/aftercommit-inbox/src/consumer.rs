@@ -6,6 +6,7 @@ pub(crate) mod handle;
 pub(crate) mod losses;
 mod messages;
 pub(crate) mod receive_loop;
+pub(crate) mod routed;
 pub(crate) mod shutdown;
 mod start;
 mod wiring;

@@ -5,12 +5,14 @@
 //! A store implements [`InboxStore`](crate::InboxStore) and the traits here. The crate `aftercommit-conformance` tests it.
 
 pub use crate::admin::InboxAdmin;
+pub use crate::consumer::routed::IntoConsumer;
 pub use crate::handler::sequence::Advance;
 pub use crate::handler::typed::{Typed, TypedWith};
 pub use crate::handler::{BatchFn, HandlerFn};
 pub use crate::lease::store::LeaseStore;
 pub use crate::retention::store::RetentionStore;
 pub use crate::store::{Failures, Session};
+pub use crate::ticks::Ticks;
 
 /// Read-only inspection of the inbox, for operators.
 pub mod admin {
@@ -24,7 +26,7 @@ pub mod audit {
 
 /// Pauses and resumes consumers, and lists their instances.
 pub mod control {
-    pub use crate::control::store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+    pub use crate::control::store::{Activity, ConsumerControl, ERASED, Instance, InstanceState, Pause};
 
     /// The facts from which the admin crate decides what needs attention.
     pub mod facts {
@@ -56,8 +58,10 @@ pub mod failures {
 /// Handlers that are plain `async fn`s, with optional shared state.
 pub mod function {
     pub use crate::function::batch::{RawBatch, TypedBatch};
+    pub use crate::function::commit::CommitFn;
     pub use crate::function::event::EventFn;
-    pub use crate::function::lease_event::{CommitFn, LeaseEventFn};
+    pub use crate::function::lease_event::LeaseEventFn;
+    pub use crate::function::prepare::PrepareFn;
     pub use crate::function::signature::{NoState, Signature, State};
     pub use crate::function::single::{Decoded, Raw};
 }

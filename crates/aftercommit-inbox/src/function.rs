@@ -11,6 +11,8 @@
 //! [`Router::event`](crate::Router::event), it returns `()` or [`Handled`](crate::Handled), and any error that converts into a
 //! [`Failure`](aftercommit_core::Failure). A batch function returns one `Handled` for each message, or `()` if all were applied.
 //!
+//! A closure can replace the function. It is cloned for each call, so it should capture an `Arc` instead of a large value.
+//!
 //! The `typed` forms do not select by event type. A consumer starts with one only in a [`Router`](crate::Router), or if it
 //! [accepts mixed types](crate::Consumer::accept_mixed_types).
 //!
@@ -39,10 +41,12 @@
 //! ```
 
 pub(crate) mod batch;
+pub(crate) mod commit;
 pub(crate) mod event;
 mod event_batch;
 pub(crate) mod lease_event;
 mod parameter;
+pub(crate) mod prepare;
 pub(crate) mod result;
 pub(crate) mod signature;
 pub(crate) mod single;
@@ -50,9 +54,11 @@ pub(crate) mod single;
 use std::marker::PhantomData;
 
 pub use self::batch::{raw_batch_fn, typed_batch_fn};
+pub(crate) use self::commit::{Commit, CommitFn};
 pub(crate) use self::event::EventFn;
 pub use self::event_batch::event_batch_fn;
-pub(crate) use self::lease_event::{Call, Commit, CommitFn, LeaseEventFn};
+pub(crate) use self::lease_event::{Call, LeaseEventFn};
+pub(crate) use self::prepare::{Prepare, PrepareFn};
 pub use self::result::AnyResult;
 pub(crate) use self::signature::{NoState, Signature, State};
 pub use self::single::{raw_fn, typed_fn, typed_with_fn};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Signal;
-use aftercommit_core::driver::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::driver::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use parking_lot::{Mutex, MutexGuard};
 use time::OffsetDateTime;
 use tokio::time::Instant;
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::control::PauseRequests;
 use crate::dispatch::Dispatch;
 use crate::environment;
+use crate::job::{Failed, Job};
 use crate::scheduler::holds::HeldBehind;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
@@ -153,6 +154,18 @@ impl SubscriptionHealth {
         self.status.lock()
     }
 
+    /// The error's text may quote the message, and the heartbeats would keep it for longer than the message.
+    pub(crate) fn record_failure(&self, job: &Job, failed: &Failed) {
+        let id = readable(job.id.as_str(), MAX_FIELD);
+        let message = if job.id_error.is_some() {
+            "a message without a valid id".to_owned()
+        } else {
+            format!("message {id}")
+        };
+        self.record_error(&format!("{message} failed ({})", failed.class));
+    }
+
+    /// For a text that quotes no message.
     pub(crate) fn record_error(&self, error: &str) {
         self.status().last_error = Some((readable(error, MAX_ERROR), environment::now_utc()));
     }

@@ -1,7 +1,7 @@
 //! Lease mode, for handlers whose effect is outside the database.
 //!
 //! ```text
-//! acquire ─► handler, with a heartbeat ─► begin ─ claim ─ check the token ─ own writes ─ commit ─► acknowledge
+//! acquire ─► [prepare] ─► handler, with a heartbeat ─► begin ─ claim ─ check the token ─ own writes ─ commit ─► acknowledge
 //! ```
 //!
 //! A message is `processing` while it has a live lease, and `done` once it has an inbox record. That record is the same in both
@@ -13,6 +13,8 @@ pub(crate) mod group;
 pub(crate) mod handler;
 pub(crate) mod heartbeat;
 pub(crate) mod offload;
+pub(crate) mod preparation;
+mod route;
 pub(crate) mod router;
 pub(crate) mod stalled;
 pub(crate) mod store;
@@ -26,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use completion::Leasing;
 pub use handler::{LeaseHandler, leased};
+pub use preparation::Decision;
 pub use router::LeaseRouter;
 pub(crate) use store::{
     Acquisition, LeaseKey, LeaseState, LeaseStore, Lookup, LookupRequest, NotHeld, PastCall, new_token,
@@ -39,6 +42,8 @@ pub struct Lease {
     pub(crate) key: Arc<LeaseKey>,
     pub(crate) attempt: Attempt,
     pub(crate) idempotency_key: MessageId,
+    /// Whether the message's [preparation](LeaseHandler::prepare) has committed.
+    pub(crate) is_prepared: bool,
     message: Arc<Message>,
     /// `None` if the call [needs no lease](LeaseHandler::callee).
     valid_until: Option<watch::Receiver<Instant>>,
@@ -61,7 +66,7 @@ impl Lease {
     ) -> Self {
         let key = Arc::new(LeaseKey { consumer, id: id.clone(), token: String::new() });
         let attempt = Attempt { number: 1, is_last };
-        Self { key, attempt, idempotency_key: id, message, valid_until: None }
+        Self { key, attempt, idempotency_key: id, is_prepared: false, message, valid_until: None }
     }
 
     /// A UUID that is derived from the [consumer](Self::consumer) and the [message id](Self::message_id). It is the same on every

@@ -56,6 +56,7 @@ mod store;
 mod test_mode;
 #[cfg(test)]
 mod testing;
+mod ticks;
 
 pub use consumer::Consumer;
 pub use consumer::handle::Running;
@@ -72,7 +73,7 @@ pub use handler::sequence::{SequenceStore, Sequenced, sequenced};
 pub use handler::typed::{typed, typed_with};
 pub use handler::{BatchHandler, Handled, Handler, batch_fn, handler_fn};
 pub use health::{Health, HealthIssue};
-pub use lease::{Lease, LeaseHandler, LeaseRouter, leased};
+pub use lease::{Decision, Lease, LeaseHandler, LeaseRouter, leased};
 pub use metrics::name as metric;
 pub use metrics::outcome::{Counts, Outcome};
 pub use retention::Retention;

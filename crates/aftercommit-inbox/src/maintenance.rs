@@ -15,11 +15,11 @@ mod totals;
 mod wiring;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, StoreError, Subscription};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::advice::Advisor;
@@ -37,18 +37,6 @@ use crate::settings::Settings;
 
 /// The interval between checks of the source or the topology while it has a problem.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Gives all subscriptions of a store the same instants for their periodic queries, so that the store can combine them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Ticks(pub(crate) Arc<OnceLock<Instant>>);
-
-impl Ticks {
-    pub(crate) fn next(&self, period: Duration) -> Instant {
-        let first = *self.0.get_or_init(Instant::now);
-        let now = Instant::now();
-        now + period - Duration::from_nanos_u128((now - first).as_nanos() % period.as_nanos())
-    }
-}
 
 pub(crate) struct Maintenance {
     pub(crate) broker: Arc<dyn Broker>,

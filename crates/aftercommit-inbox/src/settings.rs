@@ -8,10 +8,10 @@ use aftercommit_core::driver::message::UNREADABLE;
 use aftercommit_core::{ConfigError, ConsumerName, HeaderValue, IdPolicy, Message, MissingId};
 
 use crate::convert::hooks::Hooks;
-use crate::maintenance::Ticks;
 use crate::rate_limit::RateLimit;
 use crate::retention::Pruning;
 use crate::scheduler::breaker;
+use crate::ticks::Ticks;
 
 pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 

@@ -7,7 +7,7 @@ pub(crate) mod record;
 use std::any::Any;
 use std::collections::HashSet;
 use std::error::Error;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
@@ -84,7 +84,7 @@ pub struct Counters {
 pub struct SharedState {
     /// Weak, because sessions refer to their store.
     pub(crate) budget: Arc<Mutex<Option<Weak<dyn Any + Send + Sync>>>>,
-    pub(crate) first_tick: Arc<OnceLock<tokio::time::Instant>>,
+    pub(crate) ticks: crate::ticks::Ticks,
     pub(crate) unchecked: Arc<Mutex<HashSet<String>>>,
 }
 

@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 /// Inspects and repairs an outbox.
 ///
 /// # Contract
-/// - **Safe alongside relays.** Leased and published events are never changed.
+/// - **Safe alongside relays.** Only [`erase`](Self::erase) changes leased and published events.
 /// - **Database clock.** Ages and due times use no other.
 /// - **Bounded.** Published events, which may number millions, are read only if the filter asks for them.
 ///
@@ -70,6 +70,30 @@ pub trait OutboxAdmin: Send + Sync {
 
     /// Counts events by destination and status.
     async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError>;
+
+    /// Searches the events of every status for those with this key or aggregate id. No index has those, so one call reads only a part
+    /// of the outbox, which begins after the id `after`. The first part begins after the empty id.
+    async fn search(&self, key: &str, after: &str) -> Result<SearchPart, StoreError>;
+
+    /// Deletes these events whatever their status, and returns their number.
+    async fn erase(&self, ids: &[String]) -> Result<u64, StoreError>;
+
+    /// Deletes the record of a [recurring event](crate::Recurring), and returns whether it had one.
+    async fn forget_recurring(&self, name: &str) -> Result<bool, StoreError>;
+}
+
+/// The result of [`OutboxAdmin::search`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SearchPart {
+    /// The ids of the matches that are published, and that no consumer is known to have missed.
+    pub published: Vec<String>,
+    /// The ids of the other matches.
+    pub unpublished: Vec<String>,
+    /// The number of events that were read.
+    pub searched: u64,
+    /// The id after which the next part begins. `None` at the end.
+    pub next: Option<String>,
 }
 
 /// Selects events. The default selects all unpublished events.
@@ -92,6 +116,8 @@ pub struct OutboxFilter {
     pub aggregate_id: Option<String>,
     /// Events that are published with this key: their own or, without one, their aggregate id.
     pub key: Option<Vec<u8>>,
+    /// Events that have this as their key or as their aggregate id.
+    pub key_or_aggregate: Option<String>,
     /// Events with this correlation id.
     pub correlation_id: Option<String>,
     /// Events that occurred longer ago than this.

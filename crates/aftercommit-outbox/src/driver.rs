@@ -40,6 +40,33 @@ pub fn check_other_relays<S: crate::OutboxStore>(
     crate::relay::other_relays::check(relay.store.clone(), relay.settings.target(broker))
 }
 
+/// What a test service needs to control the recurring events.
+pub mod recurring {
+    use aftercommit_core::StoreError;
+    use time::OffsetDateTime;
+
+    use crate::{OutboxStore, Recurring, Relay};
+
+    /// Removes the relay's recurring events, and returns them.
+    pub fn take<S: OutboxStore>(relay: &mut Relay<S>) -> Vec<Recurring> {
+        std::mem::take(&mut relay.settings.recurring)
+    }
+
+    /// Appends the next occurrence before its time, and returns that time.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a statement fails.
+    ///
+    /// # Cancel safety
+    /// The change is atomic.
+    pub async fn append_next(
+        store: &impl OutboxStore,
+        recurring: &Recurring,
+    ) -> Result<OffsetDateTime, StoreError> {
+        crate::relay::occurrences::append_next(store, recurring).await
+    }
+}
+
 /// The record with which relays republish the events that a required consumer may have missed.
 pub mod routes {
     pub use crate::routes::{RecordedConsumer, RouteRecord};

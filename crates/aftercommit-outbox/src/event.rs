@@ -1,6 +1,7 @@
 //! The events that producers append to the outbox.
 
 mod id;
+pub(crate) mod list;
 
 use std::fmt::Display;
 use std::sync::{Once, OnceLock};
@@ -17,13 +18,15 @@ const MAX_AGGREGATE_ID: usize = 255;
 
 /// A message to publish once the transaction that [appends](crate::OutboxStore::append) it has committed.
 ///
+/// An [`EventType`] is appended as it is. Create an `Event` to give it an id, a sequence or headers:
+///
 /// ```
-/// # use aftercommit_core::{BoxError, EventType};
+/// # use aftercommit_core::{BoxError, event_type};
 /// # use aftercommit_outbox::{Event, OutboxStore};
 /// # #[derive(serde::Serialize)] struct OrderPlaced { order_id: i64 }
-/// # impl EventType for OrderPlaced { const TOPIC: &str = "orders"; const TYPE: &str = "order.placed"; }
+/// # event_type!(OrderPlaced, topic: "orders", type: "order.placed", aggregate: |order| order.order_id);
 /// async fn place<S: OutboxStore>(outbox: &S, tx: &mut S::Connection, order_id: i64) -> Result<(), BoxError> {
-///     let event = Event::of(&OrderPlaced { order_id })?.in_sequence(order_id, 1)?;
+///     let event = Event::of(&OrderPlaced { order_id })?.with_sequence(1)?;
 ///     Ok(outbox.append(tx, &event).await?)
 /// }
 /// ```
@@ -33,10 +36,11 @@ pub struct Event {
     sequence: Option<i64>,
     destination: Destination,
     message: Message,
+    is_skipped_if_exists: bool,
 }
 
 impl Event {
-    /// Creates an event with a JSON body, and the topic, type and version of `E`. The type is also the routing key.
+    /// Creates an event with a JSON body, and the topic, type, version and aggregate of `E`. The type is also the routing key.
     ///
     /// In a handler of one message, the id is derived from the consumer, the message's id, and the event's destination, type and
     /// aggregate, and its ordinal among the call's events with those. A handler that runs again therefore creates the same ids.
@@ -45,9 +49,10 @@ impl Event {
     /// # Errors
     /// [`EventError::Json`] if `body` does not serialize, or as [`new`](Self::new).
     pub fn of<E: EventType + serde::Serialize>(body: &E) -> Result<Self, EventError> {
-        let body =
+        let json =
             serde_json::to_vec(body).map_err(|error| EventError::Json { reason: error.to_string() })?;
-        let message = Message::new(body).with_type(E::TYPE).with_schema_version(E::VERSION);
+        let mut message = Message::new(json).with_type(E::TYPE).with_schema_version(E::VERSION);
+        message.aggregate_id = body.aggregate_id();
         let destination = Destination::new(E::TOPIC).with_routing_key(E::TYPE);
         if let Some(cause) = current_cause() {
             return Self::checked(EventId::derived(cause), destination, message);
@@ -87,7 +92,7 @@ impl Event {
                 return Err(EventError::Nul { what });
             }
         }
-        Ok(Self { id, sequence: None, destination, message })
+        Ok(Self { id, sequence: None, destination, message, is_skipped_if_exists: false })
     }
 
     /// Replaces the event id, by which consumers deduplicate. Different events need different ids.
@@ -98,7 +103,15 @@ impl Event {
         self.with_message(|message| message.id = Some(id.to_string().into()))
     }
 
-    /// Sets the entity that the event is about, which is also its default ordering key.
+    /// Makes appending or scheduling it do nothing if the outbox already has its [id](Self::with_id), whatever that event's content
+    /// and time. The outbox has an id until the event is pruned, by default 7 days after it was published.
+    #[must_use]
+    pub const fn skip_if_exists(mut self) -> Self {
+        self.is_skipped_if_exists = true;
+        self
+    }
+
+    /// Sets the entity that the event is about, which is also its default ordering key. It replaces [`EventType::aggregate_id`].
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -149,6 +162,7 @@ impl Event {
             }
             _ => Self::new(self.destination, self.message)?,
         };
+        let event = Self { is_skipped_if_exists: self.is_skipped_if_exists, ..event };
         self.sequence.into_iter().try_fold(event, Self::with_sequence)
     }
 
@@ -181,6 +195,12 @@ impl Event {
     #[must_use]
     pub const fn has_derived_id(&self) -> bool {
         matches!(self.id, EventId::Derived { .. })
+    }
+
+    /// Whether it is [skipped](Self::skip_if_exists) if the outbox has its id.
+    #[must_use]
+    pub const fn is_skipped_if_exists(&self) -> bool {
+        self.is_skipped_if_exists
     }
 
     /// Returns the sequence number, if any.
@@ -221,7 +241,7 @@ impl Event {
             tracing::warn!(
                 destination = %inert(&self.destination), event_type = %inert(self.message.event_type.as_deref().unwrap_or_default()),
                 "an event was appended without a key, so it is published and handled in no particular order; if its order matters, \
-                 give it a key with Event::with_aggregate_id. This is logged once"
+                 give it a key with EventType::aggregate_id or Event::with_aggregate_id. This is logged once"
             );
         });
     }
@@ -233,6 +253,12 @@ impl std::ops::Deref for Event {
 
     fn deref(&self) -> &[Self] {
         std::slice::from_ref(self)
+    }
+}
+
+impl AsRef<[Self]> for Event {
+    fn as_ref(&self) -> &[Self] {
+        self
     }
 }
 

@@ -5,6 +5,7 @@ mod handover_check;
 pub(crate) mod health;
 mod heartbeat;
 mod maintenance;
+pub(crate) mod occurrences;
 pub(crate) mod other_relays;
 pub(crate) mod retrying_store;
 mod routes;
@@ -23,6 +24,7 @@ use aftercommit_core::{Broker, Subscription};
 use crate::error::RelayError;
 use crate::lane::failed::{Failed, OnFailed};
 use crate::order::Orders;
+use crate::recurring::Recurring;
 use crate::relay::running::Running;
 use crate::relay::settings::Settings;
 use crate::store::OutboxStore;
@@ -261,6 +263,15 @@ impl<S: OutboxStore> Relay<S> {
     #[must_use]
     pub fn topic_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.settings.topic_prefix = prefix.into();
+        self
+    }
+
+    /// Adds a recurring event, whose occurrences it appends to the outbox. A relay with two of one name refuses to start.
+    ///
+    /// An edited one takes effect when no running relay declares the earlier definition any more.
+    #[must_use]
+    pub fn recurring(mut self, recurring: Recurring) -> Self {
+        self.settings.recurring.push(recurring);
         self
     }
 

@@ -1,19 +1,20 @@
 //! The database interface for producers and relays.
 
+mod claim;
 pub(crate) mod erased;
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::driver::envelope::header;
-use aftercommit_core::driver::facts::RelayHeartbeat;
-use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError, Subscription};
+use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
+use aftercommit_core::{Fault, StoreError, Subscription};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+pub(crate) use self::claim::BYTES;
+pub use self::claim::{ClaimRequest, Claimed, Destinations, MAX_METADATA, Place, Token, Unsent, Verdict};
 use crate::event::Event;
 use crate::moves::{MoveTarget, Moved};
-use crate::order::Orders;
 use crate::relay::running::WakeHandle;
 use crate::routes::{RecordedConsumer, RouteRecord};
 
@@ -59,9 +60,10 @@ pub trait OutboxStore: Send + Sync + 'static {
 
     /// Appends events in the connection's open transaction: one started with the driver's `begin`, or an inbox
     /// handler's. If all ids are [derived](Event::has_derived_id), an event that the outbox already has with the same content is skipped.
+    /// So is one that [asks for it](Event::skip_if_exists), with any content.
     ///
     /// # Errors
-    /// [`Fault::Refused`] outside a transaction, or for any other duplicate id or a duplicate
+    /// [`Fault::Refused`] outside a transaction, or for any other [duplicate](StoreError::duplicate) id or a duplicate
     /// sequence within an aggregate. Roll the transaction back.
     ///
     /// # Cancel safety
@@ -86,7 +88,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// ```
     ///
     /// # Errors
-    /// As [`append`](Self::append), and [`Fault::Refused`] for an event with a sequence .
+    /// As [`append`](Self::append), and [`Fault::Refused`] for an event with a sequence.
     ///
     /// # Cancel safety
     /// As [`append`](Self::append).
@@ -193,6 +195,19 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Returns the subscriptions that the inbox in this database has recorded, which a relay requires.
     async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError>;
 
+    /// Returns the records of the [recurring events](crate::Recurring), sorted by name.
+    async fn recurring(&self) -> Result<Vec<RecurringRecord>, StoreError>;
+
+    /// Replaces a recurring event's record and appends its occurrences, in one durable transaction. It skips an event whose id the
+    /// outbox has. Has no effect, and returns `false`, unless the record still has the definition and next time of `from`, or is still
+    /// absent for `None`.
+    async fn advance_recurring(
+        &self,
+        from: Option<&RecurringRecord>,
+        to: &RecurringRecord,
+        events: &[Event],
+    ) -> Result<bool, StoreError>;
+
     /// Returns the database's time.
     async fn now(&self) -> Result<OffsetDateTime, StoreError>;
 
@@ -260,247 +275,6 @@ pub enum Cancellation {
     NotFound,
 }
 
-/// Selects which due events a claim takes. Events directly behind a selected one in its aggregate come with it.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct ClaimRequest<'a> {
-    /// The maximum number of events.
-    pub limit: usize,
-    /// The claim stops once the [sizes](Claimed::size) of its events total this many bytes. The first is returned whatever its size.
-    pub bytes: usize,
-    /// An event with a larger payload is [oversized](Claimed::is_oversized).
-    pub max_payload: usize,
-    /// The publish order per destination.
-    pub orders: &'a Orders,
-    /// The destinations. Events directly behind a selected one come with it whatever their routing key.
-    pub destinations: Destinations<'a>,
-    /// `Some(true)` selects events that were refused before, `Some(false)` those that never were, and `None` both.
-    pub refused: Option<bool>,
-    /// Selects only events that became due within this time, to avoid rescanning a large blocked backlog. `None`: all.
-    pub newer_than: Option<Duration>,
-    /// Whether there is probably nothing to claim, so that a store should first find that out with a read-only query.
-    pub is_poll: bool,
-}
-
-/// Bounded because a relay keeps claimed events in memory.
-pub(crate) const BYTES: usize = 8 << 20;
-
-/// An event is [oversized](Claimed::is_oversized) if it has more bytes than this besides its payload. Parsed headers take many times
-/// their stored size.
-pub const MAX_METADATA: usize = 4 << 20;
-
-impl<'a> ClaimRequest<'a> {
-    /// Selects up to `limit` due events or 8 MiB, for any destination.
-    #[must_use]
-    pub const fn new(limit: usize, orders: &'a Orders) -> Self {
-        Self {
-            limit,
-            bytes: BYTES,
-            max_payload: usize::MAX,
-            orders,
-            destinations: Destinations::Except(&[]),
-            refused: None,
-            newer_than: None,
-            is_poll: false,
-        }
-    }
-
-    /// Whether these events reach one of the limits.
-    #[must_use]
-    pub fn is_reached_by(&self, events: &[Claimed]) -> bool {
-        let bytes: usize = events.iter().map(|event| event.size).sum();
-        events.len() >= self.limit || bytes >= self.bytes
-    }
-}
-
-/// A filter on destinations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Destinations<'a> {
-    /// All but these.
-    Except(&'a [Place]),
-    /// Only these.
-    Only(&'a [Place]),
-}
-
-/// One destination, or all destinations with the same name.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
-    /// This name with this routing key.
-    One(Destination),
-    /// This name with any routing key.
-    Named(String),
-}
-
-impl Place {
-    /// Returns `true` if this includes `destination`.
-    #[must_use]
-    pub fn covers(&self, destination: &Destination) -> bool {
-        match self {
-            Self::One(one) => one == destination,
-            Self::Named(name) => *name == destination.name,
-        }
-    }
-}
-
-impl std::fmt::Display for Place {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::One(one) => one.fmt(f),
-            Self::Named(name) => write!(f, "{name}/*"),
-        }
-    }
-}
-
-impl<'a> Destinations<'a> {
-    /// Returns the listed [`Place::One`] entries.
-    pub fn ones(self) -> impl Iterator<Item = &'a Destination> {
-        self.places().iter().filter_map(|place| match place {
-            Place::One(one) => Some(one),
-            Place::Named(_) => None,
-        })
-    }
-
-    /// Returns the listed [`Place::Named`] entries.
-    pub fn names(self) -> impl Iterator<Item = &'a str> {
-        self.places().iter().filter_map(|place| match place {
-            Place::One(_) => None,
-            Place::Named(name) => Some(name.as_str()),
-        })
-    }
-
-    const fn places(self) -> &'a [Place] {
-        match self {
-            Self::Except(places) | Self::Only(places) => places,
-        }
-    }
-
-    /// Returns `true` for [`Only`](Self::Only).
-    #[must_use]
-    pub const fn is_only(self) -> bool {
-        matches!(self, Self::Only(_))
-    }
-}
-
-/// Identifies the holder of leased events. Each claim has its own token.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Token(String);
-
-impl Token {
-    /// Creates a token from a unique relay name and a claim number that the relay never reuses.
-    #[must_use]
-    pub fn new(relay: &str, claim: u64) -> Self {
-        Self(format!("{relay}/{claim}"))
-    }
-
-    /// The start of every token of the relay with this [id](RelayHeartbeat::id).
-    #[must_use]
-    pub fn prefix_of(relay: &str) -> String {
-        let random = relay.rsplit(':').next().unwrap_or(relay);
-        // A claim stores it in every row, and a row that outgrows its page needs new index entries.
-        format!("{random:.12}/")
-    }
-
-    /// Returns the token as it is stored.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-/// An event that a relay has leased.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Claimed {
-    /// The event id.
-    pub id: String,
-    /// The sequence number within its aggregate.
-    pub sequence: Option<i64>,
-    /// The number of attempts that definitely failed.
-    pub attempts: u32,
-    /// The number of claims, including this one.
-    pub claims: u32,
-    /// The destination.
-    pub destination: Destination,
-    /// The message.
-    pub message: Message,
-    /// The stored size in bytes: the payload, the headers and the other columns that a producer sets.
-    pub size: usize,
-    /// Whether it exceeds [`ClaimRequest::max_payload`] or [`MAX_METADATA`]. The store has then left out what is too large, and the relay
-    /// fails the event.
-    pub is_oversized: bool,
-}
-
-impl Claimed {
-    /// Creates an event that is claimed for the first time.
-    #[must_use]
-    pub fn new(id: impl Into<String>, destination: Destination, message: Message) -> Self {
-        let id = id.into();
-        let size = message.size();
-        Self { id, sequence: None, attempts: 0, claims: 1, destination, message, size, is_oversized: false }
-    }
-
-    /// Returns the message to publish, with the event id and the sequence header. The key defaults to the aggregate id,
-    /// so that an aggregate's events stay together.
-    #[must_use]
-    pub fn outgoing(&self) -> Outgoing {
-        let mut message = self.message.clone();
-        message.id = Some(self.id.clone().into());
-        if let Some(sequence) = self.sequence {
-            message.headers.set(header::SEQUENCE, sequence);
-        }
-        if message.key.is_none() {
-            message.key = message.aggregate_id.clone().map(Into::into);
-        }
-        Outgoing::new(self.destination.clone(), message)
-    }
-}
-
-/// An event that was not published, to be [put back](OutboxStore::put_back).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unsent {
-    /// The event id.
-    pub id: String,
-    /// What happens to it next.
-    pub verdict: Verdict,
-    /// The error, of any length and with any characters. `None` keeps the previous error.
-    pub error: Option<String>,
-}
-
-impl Unsent {
-    /// Creates an entry for an event whose publish returned an error.
-    #[must_use]
-    pub fn new(id: impl Into<String>, verdict: Verdict, error: impl Into<String>) -> Self {
-        Self { id: id.into(), verdict, error: Some(error.into()) }
-    }
-
-    /// Creates an entry with [`Verdict::Behind`].
-    #[must_use]
-    pub fn behind(id: impl Into<String>) -> Self {
-        Self { id: id.into(), verdict: Verdict::Behind, error: None }
-    }
-}
-
-/// What happens to an event that was not published.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The broker did not respond and may have stored it. It is resent and costs no attempt.
-    Unanswered {
-        /// The minimum delay. With zero, the event keeps its place among the due events.
-        after: Duration,
-    },
-    /// The broker refused it but may accept it later. Costs an attempt.
-    Refused {
-        /// The minimum delay.
-        after: Duration,
-    },
-    /// The broker refused it permanently or too often. Costs an attempt; it stays until an operator retries or discards
-    /// it.
-    Failed,
-    /// It was not sent, for example because an earlier event of its aggregate was not published. It stays due as
-    /// before.
-    Behind,
-}
-
 /// A summary of the unpublished events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
@@ -520,6 +294,3 @@ impl Backlog {
         Self { pending, failed, oldest }
     }
 }
-
-#[cfg(test)]
-mod tests;

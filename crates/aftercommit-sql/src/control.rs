@@ -10,7 +10,7 @@ use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{ConsumerName, FailureStorage, MessageId, StoreError};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
 use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
-use aftercommit_inbox::driver::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+use aftercommit_inbox::driver::control::{Activity, ConsumerControl, ERASED, Instance, InstanceState, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use async_trait::async_trait;
 
@@ -23,6 +23,10 @@ use crate::{audit, deployments, facts, outbox_backlog};
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 const HEARTBEAT: &str = "recording a heartbeat";
+
+/// An instance with a condition that quotes an error also has a last error.
+const CLEAR_ERRORS: &str =
+    "UPDATE {instances} SET last_error = NULL, last_error_at = NULL, conditions = NULL";
 
 pub(crate) struct ControlTables(pub(crate) Box<dyn Database>);
 
@@ -90,6 +94,14 @@ impl ControlTables {
             "SELECT consumer_name, source, failure_storage = 'database', {} - minute, handled, retried, dead_lettered \
              FROM {{activity}} ORDER BY consumer_name, source, minute",
             self.current_minute()
+        )
+    }
+
+    /// The condition on heartbeats with an error that no instance would ever replace.
+    fn has_outdated_error(&self) -> String {
+        format!(
+            "last_error IS NOT NULL AND seen_at < {}",
+            self.0.dialect().clock.ago(Instance::UNRESPONSIVE_AFTER)
         )
     }
 
@@ -161,10 +173,12 @@ impl ConsumerControl for ControlTables {
         let expired = self.0.dialect().clock.ago(Instance::EXPIRES_AFTER);
         let sql = format!(
             "DELETE FROM {{instances}} WHERE consumer_name = {consumer} AND seen_at < {expired}; \
+             {CLEAR_ERRORS} WHERE consumer_name = {consumer} AND {}; \
              DELETE FROM {{activity}} WHERE consumer_name = {consumer} AND minute <= {minute} - {}; \
              INSERT INTO {{activity}} (consumer_name, source, minute, failure_storage, handled, retried, dead_lettered) \
              VALUES ({consumer}, {source}, {minute}, '{storage}', {handled}, {retried}, {dead_lettered}) \
              {} failure_storage = '{storage}', {sums}",
+            self.has_outdated_error(),
             Activity::MINUTES,
             self.0.dialect().on_duplicate("consumer_name, source, minute")
         );
@@ -246,6 +260,31 @@ impl ConsumerControl for ControlTables {
 
     async fn forget_relays(&self) -> Result<u64, StoreError> {
         facts::forget_relays(&*self.0).await
+    }
+
+    async fn erase_errors(&self, is_dry_run: bool) -> Result<u64, StoreError> {
+        const CALL: &str = "erasing error texts";
+        // Each of the two has a partial index.
+        let is_stored = ["=", "<>"].map(|operator| {
+            format!(
+                "EXISTS (SELECT 1 FROM {{failures}} AS f WHERE f.message_id = {{attempts}}.message_id \
+                 AND f.consumer_name = {{attempts}}.consumer_name AND f.state {operator} 'dead')"
+            )
+        });
+        let attempts = format!("last_error <> '{ERASED}' AND NOT {}", is_stored.join(" AND NOT "));
+        let instances = self.has_outdated_error();
+        let count = format!(
+            "SELECT count(*) FROM {{attempts}} WHERE {attempts}; SELECT count(*) FROM {{instances}} WHERE {instances}"
+        );
+        let counts = if is_dry_run {
+            self.0.select(CALL, &count).await?
+        } else {
+            let sql = format!(
+                "{count}; UPDATE {{attempts}} SET last_error = '{ERASED}' WHERE {attempts}; {CLEAR_ERRORS} WHERE {instances}"
+            );
+            self.0.change(CALL, &sql, Durability::Full).await?
+        };
+        Ok(counts.iter().map(|row| row.count(0)).sum())
     }
 
     async fn deployments(&self) -> Result<Vec<Deployment>, StoreError> {

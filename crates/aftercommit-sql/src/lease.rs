@@ -7,6 +7,7 @@ use aftercommit_inbox::driver::lease::{Acquisition, LeaseKey, NotHeld, UNVERIFIE
 use sqlx::{FromRow, Row};
 
 use crate::clock::Clock;
+use crate::executor;
 use crate::syntax::{Dialect, list};
 use crate::verifying::is_unverified;
 
@@ -75,6 +76,26 @@ pub(crate) fn complete_all(dialect: &Dialect, keys: &[&LeaseKey]) -> String {
         dialect.of_messages(&first.consumer, &ids),
         dialect.delete_messages("{leases}", &first.consumer, ids.iter().map(|id| id.as_str()))
     )
+}
+
+/// Marks a message as prepared, and returns the row that [`was_unprepared`] takes. The limit overrides MySQL's `sql_select_limit`.
+pub(crate) fn mark_prepared(dialect: &Dialect, key: &LeaseKey) -> String {
+    let lease = dialect.of_messages(&key.consumer, &[&key.id]);
+    format!(
+        "SELECT token, is_prepared = true FROM {{leases}} WHERE {lease} LIMIT 1 {}; \
+         UPDATE {{leases}} SET is_prepared = true WHERE {lease} AND token = {}",
+        dialect.for_update,
+        (dialect.text)(&key.token)
+    )
+}
+
+pub(crate) fn was_unprepared(rows: &[executor::Row], key: &LeaseKey) -> Result<bool, NotHeld> {
+    let row = rows.first().ok_or(NotHeld::NoLease)?;
+    match row.text(0) {
+        Some(token) if token == key.token => Ok(!row.is_true(1)),
+        Some(token) => Err(NotHeld::HeldBy(token.to_owned())),
+        None => Err(NotHeld::NoLease),
+    }
 }
 
 fn wanted(rows: &str) -> String {

@@ -7,7 +7,7 @@
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
 //! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`,
 //! `inbox_activity`, `inbox_audit`, `inbox_discards`, `inbox_successes`, `inbox_mirror`, `inbox_losses`,
-//! `inbox_deployments`, `inbox_rebuilds`, `outbox_events`, `outbox_scheduled`, `outbox_routes` and `outbox_relays`.
+//! `inbox_deployments`, `inbox_rebuilds`, `outbox_events`, `outbox_scheduled`, `outbox_recurring`, `outbox_routes` and `outbox_relays`.
 //! [`OutboxSql`] needs no feature, `sea-orm` lets handlers use SeaORM, and `pgqueue` makes PostgreSQL the broker too.
 //!
 //! ```no_run
@@ -66,6 +66,8 @@ mod deployments;
 mod dialect;
 pub mod driver;
 #[cfg(feature = "_database")]
+mod duplicate;
+#[cfg(feature = "_database")]
 mod durability;
 mod encode;
 #[cfg(feature = "_database")]
@@ -95,6 +97,8 @@ mod outbox_backlog;
 mod outbox_claim;
 #[cfg(feature = "_database")]
 mod outbox_poll;
+#[cfg(feature = "_database")]
+mod outbox_recurring;
 #[cfg(feature = "_database")]
 mod outbox_routes;
 #[cfg(feature = "_database")]

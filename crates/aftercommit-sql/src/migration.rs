@@ -57,7 +57,8 @@ macro_rules! migration {
                 4 "routes" "additive/outbox_routes", 4 "successes" "additive/inbox_successes",
                 4 "mirror" "additive/inbox_mirror", 4 "losses" "additive/inbox_losses",
                 4 "relays" "additive/outbox_relays", 4 "discards" "additive/inbox_discards",
-                4 "deployments" "additive/inbox_deployments", 4 "rebuilds" "additive/inbox_rebuilds"
+                4 "deployments" "additive/inbox_deployments", 4 "rebuilds" "additive/inbox_rebuilds",
+                4 "recurring" "0004/outbox_recurring"
             ]
             alter [
                 "failures" "inbox_failures" "awaits",

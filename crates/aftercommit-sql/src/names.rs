@@ -41,6 +41,7 @@ pub(crate) struct Tables {
     discards: String,
     deployments: String,
     rebuilds: String,
+    recurring: String,
 }
 
 impl Tables {
@@ -89,6 +90,7 @@ impl Tables {
             discards: table("inbox_discards"),
             deployments: table("inbox_deployments"),
             rebuilds: table("inbox_rebuilds"),
+            recurring: table("outbox_recurring"),
         }
     }
 
@@ -134,6 +136,7 @@ impl Tables {
             "discards" => &self.discards,
             "deployments" => &self.deployments,
             "rebuilds" => &self.rebuilds,
+            "recurring" => &self.recurring,
             _ => return None,
         })
     }

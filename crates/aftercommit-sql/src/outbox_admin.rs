@@ -1,5 +1,6 @@
 //! `OutboxAdmin` for every database.
 
+pub(crate) mod erasure;
 mod neighbours;
 pub(crate) mod scheduled;
 
@@ -103,6 +104,7 @@ fn matching(dialect: &Dialect, filter: &OutboxFilter) -> String {
         text("event_type", filter.event_type.as_deref()),
         text("aggregate_id", filter.aggregate_id.as_deref()),
         filter.key.as_deref().map(key),
+        filter.key_or_aggregate.as_deref().map(|key| erasure::has_key_or_aggregate(dialect, key)),
         text("correlation_id", filter.correlation_id.as_deref()),
         text("status", filter.status.map(Status::as_str)),
         age(">", filter.older_than),

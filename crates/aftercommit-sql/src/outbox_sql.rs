@@ -1,5 +1,6 @@
 //! The producer's statements as text and plain parameters, for any database driver.
 
+use std::convert::identity;
 use std::time::SystemTime;
 
 use aftercommit_core::handling::{is_rebuilding, record_append};
@@ -10,7 +11,7 @@ use time::{OffsetDateTime, UtcOffset};
 
 use crate::encode::{encode_headers, encode_not_before};
 use crate::names::{Name, Tables, backquoted, quoted};
-use crate::repeated::{self, Target, may_be_repeated};
+use crate::repeated::{Target, Variants};
 
 /// `{when}` is the column `sequence` or `not_before`.
 const POSTGRES: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
@@ -33,7 +34,8 @@ const SQLITE: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event
 /// they change nothing.
 ///
 /// An event with a [derived id](Event::has_derived_id) is skipped if its table already has it with the same content. With other content,
-/// the statement fails because `event_id` cannot be NULL. Such a statement also needs the privileges SELECT and UPDATE.
+/// the statement fails because `event_id` cannot be NULL. Such a statement also needs the privileges SELECT and UPDATE. So may one for an event
+/// that is [skipped](Event::skip_if_exists) with any content.
 ///
 /// ```
 /// use aftercommit_core::{Destination, Message};
@@ -54,9 +56,9 @@ pub struct OutboxSql {
     prefix: Name,
     append: String,
     schedule: String,
-    /// The [clauses](repeated::clause) for `append` and `schedule`.
-    repeated_append: String,
-    repeated_schedule: String,
+    /// The [clauses](crate::repeated) that follow `append` and `schedule`.
+    repeated_append: Variants<String>,
+    repeated_schedule: Variants<String>,
     pub(crate) cancel: String,
 }
 
@@ -71,7 +73,7 @@ pub(crate) enum Backend {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Statement {
-    /// It contains nothing from the event, so a driver can cache it. It differs only for a derived id and in a rebuild.
+    /// It contains nothing from the event, so a driver can cache it. It differs only for an event that may be repeated, and in a rebuild.
     pub sql: String,
     /// The first parameters, of type `text`.
     pub text: Vec<Option<String>>,
@@ -136,8 +138,8 @@ impl OutboxSql {
         Self {
             append: insert("{events}", "sequence", "bigint"),
             schedule: insert("{scheduled}", "not_before", "timestamptz"),
-            repeated_append: repeated::clause(backend, Target::Events, &tables.events),
-            repeated_schedule: repeated::clause(backend, Target::Scheduled, &tables.scheduled),
+            repeated_append: Variants::new(backend, Target::Events, &tables.events, identity),
+            repeated_schedule: Variants::new(backend, Target::Scheduled, &tables.scheduled, identity),
             cancel: format!("DELETE FROM {} WHERE event_id = {id}", tables.scheduled),
             backend,
             schema: None,
@@ -196,12 +198,12 @@ impl OutboxSql {
 
     /// Returns what follows the rows in an INSERT of these events.
     pub(crate) fn clause(&self, target: Target, events: &[Event]) -> &str {
-        if is_rebuilding() || !may_be_repeated(events) {
+        if is_rebuilding() {
             return "";
         }
         match target {
-            Target::Events => &self.repeated_append,
-            Target::Scheduled => &self.repeated_schedule,
+            Target::Events => self.repeated_append.of(events),
+            Target::Scheduled => self.repeated_schedule.of(events),
         }
     }
 

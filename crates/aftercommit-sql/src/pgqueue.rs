@@ -18,6 +18,7 @@ mod broker;
 pub(crate) mod client;
 mod config;
 mod connections;
+mod erase;
 mod error;
 mod handover;
 mod idle_polls;

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::driver::{chain, inert};
-use aftercommit_core::{Fault, StoreError};
+use aftercommit_core::{Duplicate, Fault, StoreError};
 use aftercommit_outbox::driver::ClaimRequest;
 use aftercommit_outbox::{Cancellation, Event};
 
+use crate::duplicate;
 use crate::executor::{Database, Dialect, Durability, Row, list};
+use crate::repeated::OnRepeat;
 
 /// Below the relay's default poll interval, so that each round of polls checks once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -162,12 +164,12 @@ pub(crate) const fn missed(in_outbox: Option<&String>) -> Cancellation {
     if in_outbox.is_some() { Cancellation::TooLate } else { Cancellation::NotFound }
 }
 
-/// Removes the event whose id the outbox already has from those to be scheduled. Fails unless its id is derived.
+/// Removes the event whose id the outbox already has from those to be scheduled. Fails unless that may be repeated.
 pub(crate) fn take_used(events: &mut Vec<Event>, id: &str) -> Result<Event, StoreError> {
-    if let Some(index) = events.iter().position(|event| event.has_derived_id() && event.id().as_str() == id) {
-        return Ok(events.remove(index));
-    }
-    let what =
-        format!("failed to schedule event {}: the outbox already has this id; use a new one", inert(id));
-    Err(StoreError::new(Fault::Refused, what))
+    let may_be_repeated =
+        |event: &Event| event.id().as_str() == id && OnRepeat::of(event) != OnRepeat::Refuse;
+    let Some(index) = events.iter().position(may_be_repeated) else {
+        return Err(duplicate::refusal(Duplicate::Id(id.to_owned()), OnRepeat::Refuse));
+    };
+    Ok(events.remove(index))
 }

@@ -14,6 +14,8 @@ pub(crate) struct Dialect {
     pub(crate) character: &'static str,
     /// An expression for any bytes.
     pub(crate) bytes: fn(&[u8]) -> String,
+    /// Follows a text that is assigned to a column of JSON.
+    pub(crate) as_json: &'static str,
     /// Whether a column contains a lower-case expression, ignoring ASCII case.
     pub(crate) contains: fn(&str, &str) -> String,
     /// Follows a column, and tests it against a correlated subquery with one index lookup per result. `None` where that

@@ -12,7 +12,7 @@ use aftercommit_queue::{Mode, QueuePublisher, QueueSource};
 use async_trait::async_trait;
 
 use crate::client::File;
-use crate::client::table::{self, Declare, Depth, Retire, Unbind};
+use crate::client::table::{self, Declare, Depth, Erase, Retire, Unbind};
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::readers::Readers;
@@ -147,6 +147,16 @@ impl Broker for SqlQueue {
     async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         let dead_letters = topology::dead_letter_queue(subscription);
         Ok(self.file.write(Retire { source: subscription.source.clone(), dead_letters }).await?)
+    }
+
+    async fn erase(&self, key: &str, is_dry_run: bool) -> Result<Option<u64>, BrokerError> {
+        let key = key.to_owned();
+        let count = if is_dry_run {
+            self.file.read(move |conn| Box::pin(async move { table::count_key(conn, &key).await })).await?
+        } else {
+            self.file.write(Erase { key }).await?
+        };
+        Ok(Some(count))
     }
 
     async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {

@@ -6,26 +6,20 @@
 //!
 #![cfg_attr(feature = "sqlx-sqlite", doc = "```no_run")]
 #![cfg_attr(not(feature = "sqlx-sqlite"), doc = "```ignore")]
-//! use aftercommit::outbox::OutboxStore as _;
 //! use aftercommit::sql::{SqliteInbox, sqlx};
-//! use aftercommit::{Event, EventType, Router, Service, Subscription};
+//! use aftercommit::{EventType, Router, Service, Subscription, event_type};
 //!
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct OrderPlaced {
 //!     order_id: i64,
 //! }
-//!
-//! impl EventType for OrderPlaced {
-//!     const TOPIC: &str = "orders";
-//!     const TYPE: &str = "order.placed";
-//! }
+//! event_type!(OrderPlaced, topic: "orders", type: "order.placed", aggregate: |order| order.order_id);
 //!
 //! // The producer: the order and its event commit together.
 //! async fn place(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
 //!     let mut tx = store.begin().await?;
 //!     sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
-//!     let placed = Event::of(&OrderPlaced { order_id })?.with_aggregate_id(order_id)?;
-//!     store.outbox().append(&mut tx, &placed).await?;
+//!     store.outbox().append(&mut tx, OrderPlaced { order_id }).await?;
 //!     Ok(tx.commit().await?)
 //! }
 //!
@@ -51,11 +45,11 @@
 //! |---|---|
 //! | Run a service | [`Service`], [`ServiceHandle`], [`Subscription`] |
 //! | Open the database | [`sql::PgInbox`], [`sql::MySqlInbox`], [`sql::SqliteInbox`] |
-//! | Write events | [`EventType`], [`Event`], [`append`](outbox::OutboxStore::append), [`schedule`](outbox::OutboxStore::schedule) |
+//! | Write events | [`event_type!`], [`Event`], [`append`](outbox::OutboxStore::append), [`schedule`](outbox::OutboxStore::schedule), [`Recurring`] |
 //! | Handle events | [`Router`], [`Message`], [`Handled`] |
 //! | Control retries and order | [`Failure`], [`RetryPolicy`], [`Subscription::unordered`] |
 //! | Test a service | [`testing::TestService`] |
-//! | Call another system from a handler | [`LeaseRouter`], [`Lease`], [`Consumer::leased`] |
+//! | Call another system from a handler | [`LeaseRouter`], [`Lease`], [`Decision`] |
 //! | Post messages to an application in another language | [`http::Endpoint`], [`Consumer::verified`] |
 //! | Choose what identifies a message | [`IdPolicy`], [`IdSource`], [`MissingId`] |
 //! | Deduplicate webhooks | [`Deduplicator`] |
@@ -192,15 +186,15 @@ pub use aftercommit_sql::pgqueue;
 pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
-    Broker, Converter, Destination, EventType, Failure, FailureClass, FailureStorage, IdPolicy, IdSource,
-    KeyOrder, Message, MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
+    Broker, Converter, Destination, Duplicate, EventType, Failure, FailureClass, FailureStorage, IdPolicy,
+    IdSource, KeyOrder, Message, MissingId, Outgoing, Publisher, RetryPolicy, Subscription, event_type,
 };
 pub use aftercommit_inbox::{
-    AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health,
-    Lease, LeaseHandler, LeaseRouter, OnceError, Outcome, Retention, Router, Running, SequenceStore,
+    AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Decision, Deduplicator, Handled, Handler,
+    Health, Lease, LeaseHandler, LeaseRouter, OnceError, Outcome, Retention, Router, Running, SequenceStore,
     batch_fn, event_batch_fn, handler_fn, leased, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed,
     typed_batch_fn, typed_fn, typed_with, typed_with_fn,
 };
-pub use aftercommit_outbox::Event;
+pub use aftercommit_outbox::{Event, Recurring};
 pub use connect::{ConnectError, connect};
 pub use service::{Service, ServiceError, ServiceHandle};

@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Broker, RouteSummary, Secret, Subscription};
+use aftercommit_inbox::driver::IntoConsumer;
 use aftercommit_inbox::driver::store::IntoInbox;
 use aftercommit_inbox::retention::REPUBLISHING_TIME;
-use aftercommit_inbox::{Consumer, Handler, InboxStore};
-use aftercommit_outbox::Relay;
+use aftercommit_inbox::{Consumer, InboxStore};
 use aftercommit_outbox::driver::HasOutbox;
+use aftercommit_outbox::{Recurring, Relay};
 
 pub use self::error::ServiceError;
 pub use self::handle::ServiceHandle;
@@ -160,9 +161,10 @@ impl<S: InboxStore + Clone> Service<S> {
         }
     }
 
-    /// Adds a consumer that handles each message in its own transaction.
-    pub fn consumer(self, subscription: Subscription, handler: impl Handler<S>) -> Self {
-        self.consumer_with(subscription, |store| Consumer::new(store, handler))
+    /// Adds a consumer. A [`Router`](crate::Router) or another [`Handler`](crate::Handler) handles each message in its own transaction,
+    /// and a [`LeaseRouter`](crate::LeaseRouter) under a lease.
+    pub fn consumer<K>(self, subscription: Subscription, handler: impl IntoConsumer<S, K>) -> Self {
+        self.consumer_with(subscription, |store| handler.into_consumer(store))
     }
 
     /// Adds the consumer that `build` creates on this service's store, in any mode and with any settings. Its own retention or
@@ -192,6 +194,14 @@ impl<S: InboxStore + Clone> Service<S> {
         self.parts.republishing = relay.published_retention().unwrap_or(Duration::MAX).max(REPUBLISHING_TIME);
         self.parts.relay = Some(Box::new(relay));
         self
+    }
+
+    /// Adds a recurring event, and the [relay](Self::relay) that appends and publishes its occurrences.
+    pub fn recurring(self, recurring: Recurring) -> Self
+    where
+        S: HasOutbox,
+    {
+        self.relay_with(|relay| relay.recurring(recurring))
     }
 
     /// Puts a prefix, such as `staging.`, before the topics and queues of its consumers, and before the topic of each event that its

@@ -32,8 +32,8 @@ use aftercommit_inbox::driver::test_mode;
 pub use aftercommit_inbox::driver::test_mode::Outcome;
 use aftercommit_inbox::{InboxStore, json};
 use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
-use aftercommit_outbox::driver::HasOutbox;
-use aftercommit_outbox::{OutboxAdmin, OutboxStore as _};
+use aftercommit_outbox::driver::{HasOutbox, recurring};
+use aftercommit_outbox::{OutboxAdmin, OutboxStore as _, Recurring, RelayError};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
@@ -51,7 +51,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A running [`Service`] under a test's control. Dropping it shuts the service down.
 ///
 /// Failures wait in the database, and are retried only by [`make_retries_due`](Self::make_retries_due). Circuit breakers and rate limits
-/// are off, so every failure spends an attempt. Each method that causes work waits until the service is [idle](Self::idle), before and after.
+/// are off, so every failure spends an attempt. A recurring event occurs only at [`advance_to`](Self::advance_to).
+/// Each method that causes work waits until the service is [idle](Self::idle), before and after.
 ///
 /// # Errors
 /// The async methods return a [`TestError`] if a wait times out, the service has stopped or a query fails.
@@ -67,6 +68,7 @@ pub struct TestService<S> {
     handle: ServiceHandle,
     task: Mutex<Option<AbortOnDropHandle<Result<(), ServiceError>>>>,
     has_relay: bool,
+    recurring: Vec<Recurring>,
     timeout: Duration,
 }
 
@@ -110,6 +112,11 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
         }
         parts.broker = BrokerSource::Connected(Arc::new(broker.clone()));
         parts.previous_broker = None;
+        let mut recurring = Vec::new();
+        if let Some(relay) = &mut parts.relay {
+            relay.check_settings("").map_err(|error| ServiceError::Relay(RelayError::Config(error)))?;
+            recurring = relay.take_recurring();
+        }
         let (store, has_relay) = (parts.store.clone(), parts.relay.is_some());
         #[cfg(feature = "sqlx-sqlite")]
         if let Some(pool) = <dyn std::any::Any>::downcast_ref(&store).map(crate::sql::SqliteInbox::pool) {
@@ -117,7 +124,8 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
             let _ = crate::sql::sqlx::raw_sql("PRAGMA journal_mode = WAL").execute(pool).await;
         }
         let task = Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(service.run()))));
-        let test = Self { store, broker, reports, handle, task, has_relay, timeout: DEFAULT_TIMEOUT };
+        let test =
+            Self { store, broker, reports, handle, task, has_relay, recurring, timeout: DEFAULT_TIMEOUT };
         match timeout(test.timeout, test.handle.started()).await {
             Ok(true) => Ok(test),
             Ok(false) => test.join().await.and(Err(TestError::Stopped)),
@@ -220,6 +228,16 @@ impl<S: InboxStore + HasOutbox<Outbox: OutboxAdmin> + Clone> TestService<S> {
             }
         }
         Ok(())
+    }
+
+    /// Publishes the next occurrence of a recurring event before its time, and returns that time. Each call advances by one.
+    pub async fn advance_to(&self, name: &str) -> Result<SystemTime, TestError> {
+        let declared = self.recurring.iter().find(|it| it.name() == name);
+        let declared = declared.ok_or_else(|| TestError::NotRecurring(name.to_owned()))?;
+        self.idle().await?;
+        let at = recurring::append_next(&self.store.outbox(), declared).await?;
+        self.idle().await?;
+        Ok(at.into())
     }
 
     /// Waits until the relay, if there is one, has published every due event, and every message has an outcome.

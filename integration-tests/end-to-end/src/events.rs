@@ -1,6 +1,6 @@
 //! Writes and counts events in a test's outbox.
 
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 
 use crate::database::Database;
 use crate::until::{TIMEOUT, until_eq};

@@ -7,9 +7,10 @@ use aftercommit_core::driver::facts::Loss;
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::driver::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
 use aftercommit_inbox::driver::control::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
-use aftercommit_inbox::driver::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
+use aftercommit_inbox::driver::control::{Activity, ConsumerControl, ERASED, Instance, InstanceState, Pause};
 use aftercommit_inbox::driver::deployment::Deployment;
 use async_trait::async_trait;
+use time::OffsetDateTime;
 
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -45,9 +46,40 @@ fn heartbeat(db: &mut Engine, mut instance: Instance) -> Executed {
     db.instances.put(&key, instance)
 }
 
+fn has_outdated_error(row: &Instance, overdue: OffsetDateTime) -> bool {
+    row.last_error.is_some() && row.seen_at < Some(overdue)
+}
+
+fn clear_errors(row: &mut Instance) {
+    row.last_error = None;
+    row.last_error_at = None;
+    row.conditions.clear();
+}
+
+fn erase_errors(db: &mut Engine, is_dry_run: bool) -> Executed<u64> {
+    let stored = Vec::from_iter(db.failures.iter().filter_map(|(_, row)| row.message_key()));
+    let attempts = db.attempts.keys_where(|key, row| {
+        row.last_error.as_ref().is_some_and(|it| it != ERASED) && !stored.contains(key)
+    });
+    let overdue = db.ago(Instance::UNRESPONSIVE_AFTER);
+    let instances = db.instances.keys_where(|_, row| has_outdated_error(row, overdue));
+    if !is_dry_run {
+        for key in &attempts {
+            db.attempts.update(key, |row| row.last_error = Some(ERASED.to_owned()))?;
+        }
+        db.instances.update_where(|row| has_outdated_error(row, overdue), clear_errors)?;
+    }
+    Ok((attempts.len() + instances.len()) as u64)
+}
+
 fn record_activity(db: &mut Engine, mut activity: Activity) -> Executed {
     let last_listed = Some(db.ago(Instance::EXPIRES_AFTER));
     db.instances.delete_where(|_, row| row.consumer == activity.consumer && row.seen_at < last_listed)?;
+    let overdue = db.ago(Instance::UNRESPONSIVE_AFTER);
+    db.instances.update_where(
+        |row| row.consumer == activity.consumer && has_outdated_error(row, overdue),
+        clear_errors,
+    )?;
     let key = (activity.consumer.clone(), activity.source.clone(), current_minute(db));
     let expired = key.2 - Activity::MINUTES.cast_signed();
     db.activity
@@ -187,6 +219,10 @@ impl ConsumerControl for Tables {
     /// Without an outbox, no relay has run.
     async fn forget_relays(&self) -> Result<u64, StoreError> {
         self.0.change_durably("forgetting the relays", |_| Ok(0)).await
+    }
+
+    async fn erase_errors(&self, is_dry_run: bool) -> Result<u64, StoreError> {
+        self.0.change_durably("erasing error texts", move |db| erase_errors(db, is_dry_run)).await
     }
 
     async fn deployments(&self) -> Result<Vec<Deployment>, StoreError> {

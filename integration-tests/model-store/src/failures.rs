@@ -17,6 +17,7 @@ pub(crate) mod table;
 #[allow(dead_code, reason = "the model has no query to skip")]
 mod changed_keys;
 #[path = "../../../crates/aftercommit-sql/src/failures/envelope.rs"]
+#[allow(dead_code, reason = "the model searches decoded messages")]
 mod envelope;
 #[path = "../../../crates/aftercommit-sql/src/failures/selection.rs"]
 mod selection;

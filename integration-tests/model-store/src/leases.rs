@@ -37,12 +37,15 @@ fn available(db: &Engine, wanted: &[Holder]) -> Vec<Holder> {
 
 fn acquire(db: &mut Engine, (key, token): &Holder, duration: Duration) -> Executed {
     let (acquired_at, expires_at) = (db.now(), db.after(duration));
-    let (attempts, taken_from) = match db.leases.lock(key)? {
+    let (attempts, taken_from, is_prepared) = match db.leases.lock(key)? {
         Some(lease) if lease.expires_at > acquired_at => return Ok(()),
-        Some(lease) => (lease.attempts + 1, lease.token),
-        None => (1, None),
+        Some(lease) => (lease.attempts + 1, lease.token, lease.is_prepared),
+        None => (1, None, false),
     };
-    db.leases.put(key, LeaseRow { attempts, token: token.clone(), taken_from, acquired_at, expires_at })
+    db.leases.put(
+        key,
+        LeaseRow { attempts, token: token.clone(), taken_from, is_prepared, acquired_at, expires_at },
+    )
 }
 
 fn status(db: &Engine, (key, token): &Holder) -> Acquisition {
@@ -123,6 +126,23 @@ impl LeaseStore for ModelStore {
         session.autocommit("releasing a lease", move |db| release(db, &holder, after)).await
     }
 
+    async fn mark_prepared(
+        &self,
+        db: &mut Connection,
+        key: &LeaseKey,
+    ) -> Result<Result<bool, NotHeld>, StoreError> {
+        let (key, token) = holder(key);
+        let mark = move |db: &mut Engine| {
+            let Some(lease) = db.leases.lock(&key)? else { return Ok(Err(NotHeld::NoLease)) };
+            if lease.token != token {
+                return Ok(Err(lease.token.map_or(NotHeld::NoLease, NotHeld::HeldBy)));
+            }
+            db.leases.update(&key, |lease| lease.is_prepared = true)?;
+            Ok(Ok(!lease.is_prepared))
+        };
+        db.run("marking a message as prepared", mark).await
+    }
+
     async fn complete_lease(
         &self,
         db: &mut Connection,
@@ -189,6 +209,7 @@ impl LeaseStore for ModelStore {
                 attempts: 1,
                 token: token.clone(),
                 taken_from: None,
+                is_prepared: false,
                 acquired_at: db.now(),
                 expires_at,
             };

@@ -38,6 +38,7 @@ pub(crate) struct LeaseRow {
     pub(crate) attempts: u32,
     pub(crate) token: Option<String>,
     pub(crate) taken_from: Option<String>,
+    pub(crate) is_prepared: bool,
     pub(crate) acquired_at: OffsetDateTime,
     pub(crate) expires_at: OffsetDateTime,
 }

@@ -56,6 +56,7 @@ const STEPS: &[(&str, fn(Step) -> bool)] = &[
     ("replay", |it| it == Step::Replayed),
     ("provisional attempt", |it| it == Step::Provisional),
     ("automatic replay", |it| it == Step::AutoReplayed),
+    ("transaction before a call", |it| it == Step::Prepared),
     ("lease takeover", |it| it == Step::LeaseAcquired { is_takeover: true }),
     ("pruned record", |it| it == Step::Pruned),
 ];

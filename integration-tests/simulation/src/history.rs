@@ -70,6 +70,8 @@ pub(crate) enum Step {
     AutoReplayed,
     /// An instance left its dead letter to the operator instead.
     Kept,
+    /// The transaction before a lease handler's call has committed.
+    Prepared,
     LeaseAcquired {
         is_takeover: bool,
     },
@@ -186,6 +188,7 @@ impl fmt::Display for Step {
             Self::Provisional => f.write_str("waits for traffic"),
             Self::Kept => f.write_str("left to the operator"),
             Self::AutoReplayed => f.write_str("made due by itself"),
+            Self::Prepared => f.write_str("prepared for its call"),
             Self::LeaseAcquired { is_takeover } => {
                 f.write_str(if *is_takeover { "lease taken over" } else { "leased" })
             }

@@ -84,6 +84,10 @@ pub enum Kind {
     MirrorDiffers,
     /// A source was declared for a consumer that has not started on it yet.
     NeverStarted,
+    /// A recurring event's next time has passed. The value is the delay in seconds.
+    RecurringOverdue,
+    /// Running relays declare one recurring event with different definitions.
+    RecurringEditWaiting,
 }
 
 impl Kind {
@@ -121,6 +125,8 @@ impl Kind {
             Self::MirrorGap => ("mirror_gap", Warning),
             Self::MirrorDiffers => ("mirror_differs", Critical),
             Self::NeverStarted => ("never_started", Notice),
+            Self::RecurringOverdue => ("recurring_overdue", Warning),
+            Self::RecurringEditWaiting => ("recurring_edit_waiting", Notice),
         }
     }
 }

@@ -55,6 +55,19 @@ impl Admin {
         recording.run(async { self.control.delete_losses(losses).await.map(count) }).await
     }
 
+    /// Deletes the record of a recurring event, completes the recording, and returns whether it had one. A relay that still declares
+    /// it records it again, without the occurrences that it has missed.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the statement fails.
+    ///
+    /// # Cancel safety
+    /// As [`Recording::run`]. The change is atomic.
+    pub async fn forget_recurring(&self, name: &str, recording: Recording) -> Result<bool, StoreError> {
+        let count = |has_existed: &bool| recording.set_changed(u64::from(*has_existed));
+        recording.run(async { self.outbox.forget_recurring(name).await.inspect(count) }).await
+    }
+
     /// Forgets the relays that are not running, completes the recording, and returns their number.
     ///
     /// # Errors

@@ -40,12 +40,27 @@ pub(crate) enum StatusCommand {
         after_help = "Example:\n  aftercommit status forget-relays --database postgres://app@localhost/shop"
     )]
     ForgetRelays(DatabaseArgs),
+    /// Forget a recurring event that was removed, so that it is no longer reported as overdue
+    #[command(
+        after_help = "Example:\n  aftercommit status forget-recurring --database postgres://app@localhost/shop --name nightly"
+    )]
+    ForgetRecurring {
+        /// The recurring event
+        #[arg(long, value_name = "NAME")]
+        name: String,
+        #[command(flatten)]
+        target: DatabaseArgs,
+    },
 }
 
 impl StatusArgs {
     pub(crate) const fn target(&self) -> &DatabaseArgs {
         match &self.command {
-            Some(StatusCommand::Acknowledge { target, .. } | StatusCommand::ForgetRelays(target)) => target,
+            Some(
+                StatusCommand::Acknowledge { target, .. }
+                | StatusCommand::ForgetRecurring { target, .. }
+                | StatusCommand::ForgetRelays(target),
+            ) => target,
             None => &self.target,
         }
     }

@@ -33,6 +33,15 @@ pub(crate) fn check_compatible(configs: &[&Config]) -> Result<(), CommandError> 
     shared(configs, "declare", |config| Ok(Some(config.declare)))?;
     // A file without the key leaves the relay to the others.
     let with_relay: Vec<_> = configs.iter().copied().filter(|config| config.relay.is_some()).collect();
+    if let Some(config) =
+        configs.iter().find(|config| !config.recurring.is_empty()).filter(|_| with_relay.is_empty())
+    {
+        return Err(CommandError::Usage(format!(
+            "{0} has recurring events, which only a relay appends; add `relay = true`, or `relay = false` if \
+             `aftercommit relay --config {0}` runs elsewhere",
+            config.file
+        )));
+    }
     shared(&with_relay, "relay", |config| Ok(Some(config.relay_settings().is_some())))?;
     for key in with_relay.iter().flat_map(|config| &config.relay).flat_map(|relay| relay.flags.keys()) {
         let value = |config: &Config| Ok(config.relay.as_ref().and_then(|it| it.flags.get(key).cloned()));

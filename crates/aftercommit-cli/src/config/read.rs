@@ -14,6 +14,7 @@ use super::mirror::refuse_unused;
 use super::order::with_order;
 use super::post_keys::{ENDPOINT_KEYS, posting};
 use super::posting::DEFAULT_LANES;
+use super::recurring::{Context, recurring};
 use super::relay::relay;
 use super::root::Root;
 use super::routes::routes;
@@ -37,7 +38,7 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 45] = [
+pub(super) const FILE_KEYS: [&str; 46] = [
     "consumer",
     "broker",
     "previous_broker",
@@ -76,6 +77,7 @@ pub(super) const FILE_KEYS: [&str; 45] = [
     "unordered",
     "allow_unsafe_settings",
     "relay",
+    "recurring",
     "verify",
     "lease",
     "timeout",
@@ -130,6 +132,10 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     // Without a key, more lanes could only be meant for the messages that have none.
     let orders_keyless =
         limits.lanes.is_none() || common.order() == KeyOrder::WithKeyless || !mapping.key.is_empty();
+    let topics = topics(&items, &subscriptions);
+    let context =
+        Context { topics: &topics, subscriptions: &subscriptions, topic_prefix: prefix, mapping: &mapping };
+    let recurring = root.read("recurring", |tables| recurring(tables, &context))?.unwrap_or_default();
     Ok(Config {
         file: name.to_owned(),
         broker: root.read("broker", Entry::template)?,
@@ -137,7 +143,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         database: root.read("database", Entry::template)?,
         schema: root.read("schema", schema)?,
         schema_registry: root.read("schema_registry", Entry::template)?,
-        topics: topics(&items, &subscriptions),
+        topics,
         is_resolved: false,
         mirrors: mirrors(&items, &subscriptions),
         subscriptions,
@@ -145,6 +151,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         mapping,
         posting,
         relay,
+        recurring,
         ordered_keyless: root.flag("ordered_keyless", orders_keyless)?,
         retention: root.read("retention", |entry| retention_age(entry, &common))?,
         prune: root.read("prune", Entry::boolean)?,

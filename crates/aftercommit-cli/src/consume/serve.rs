@@ -35,7 +35,8 @@ pub(super) async fn run<S: Store + HasOutbox>(
     let settings = all.iter().find_map(|consumers| consumers.file.config.relay_settings());
     if let Some(settings) = settings {
         let relay = settings.apply(relay::report_failures(Relay::new(store.outbox()), store_args), &[])?;
-        service = service.relay_with(|_| relay);
+        let recurring = all.iter().flat_map(|consumers| &consumers.file.config.recurring);
+        service = service.relay_with(|_| recurring.cloned().fold(relay, Relay::recurring));
     }
 
     let handle = program.handle();

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit::core::{BoxError, Fault};
 use aftercommit::inbox::InboxStore as _;
-use aftercommit::outbox::{Event, OutboxStore as _, Relay};
+use aftercommit::outbox::{Event, Relay};
 use aftercommit::sql::{SqliteInbox, sqlx};
 use aftercommit::{
     Broker, Consumer, Destination, Failure, Handled, Message, Retention, RetryPolicy, Running, Subscription,

@@ -62,6 +62,8 @@ alerts!(
     "RetentionBlocked" retired_source,
     "RetentionBlocked" progress_stays_unknown,
     "OutboxDelayed" event_is_refused,
+    "RecurringOverdue" recurring_event_is_removed,
+    "RecurringEditWaiting" deploy_stops_halfway,
     "OutboxEventsFailed" event_has_failed,
 );
 
@@ -273,6 +275,28 @@ fn event_is_refused(site: &mut Site) {
     site.consume(STORED).relay().sql(EVENT).until_rows("outbox_events WHERE attempts > 3", 1);
     site.fires("outbox_delayed", "has waited for").follow_runbook();
     site.consume("source = 't'").until_rows("entries", 1).clears();
+}
+
+/// A table for the recurring event `c`, which no consumer receives.
+fn yearly(month: u8) -> String {
+    format!("relay = true\n[recurring.c]\ncron = '0 0 1 {month} *'\nzone = 'UTC'\ntopic = 'jobs'")
+}
+
+fn recurring_event_is_removed(site: &mut Site) {
+    site.consume(&yearly(1)).until_rows("outbox_recurring", 1).consume("relay = true").stop_oldest().clears();
+    site.sql("UPDATE outbox_recurring SET next_at = now() - interval '2 min'");
+    site.fires("recurring_overdue", "c is overdue").follow_runbook().clears();
+}
+
+fn deploy_stops_halfway(site: &mut Site) {
+    site.consume(&yearly(1)).until_rows("outbox_recurring", 1).consume(&yearly(2));
+    let is_found =
+        |scrape: &rules::Scrape| scrape.keys().any(|series| series.contains("recurring_edit_waiting"));
+    assert_eq!(site.watch(59, is_found), BTreeSet::new());
+    assert_eq!(Vec::from_iter(site.watch(5, is_found)), ["RecurringEditWaiting"]);
+    site.stop_oldest()
+        .clears()
+        .until_rows("outbox_recurring WHERE date_part('month', next_at AT TIME ZONE 'UTC') = 2", 1);
 }
 
 fn event_has_failed(site: &mut Site) {

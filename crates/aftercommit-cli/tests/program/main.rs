@@ -28,6 +28,7 @@ mod dlq;
 mod doctor;
 mod each_database;
 mod endpoints;
+mod erase;
 mod errors;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod frozen;
@@ -71,6 +72,7 @@ mod publish_size;
 mod pulsar;
 mod read_only;
 mod reconcile;
+mod recurring;
 mod relay;
 mod relay_crash;
 mod retire;

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use aftercommit::core::Destination;
 use aftercommit::core::driver::chain;
-use aftercommit::outbox::{Event, OutboxStore as _};
+use aftercommit::outbox::Event;
 use aftercommit::sql::{PgInbox, PgOutbox};
 use aftercommit::{Consumer, ConsumerError, Handled, Message, Running, Subscription, connect, handler_fn};
 use sqlx::PgConnection;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use time::OffsetDateTime;
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
 use aftercommit_core::{Fault, StoreError, Subscription};
 use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
 use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, Token, Unsent, WakeHandle};
@@ -96,6 +96,13 @@ forward! {
         published: RangeInclusive<OffsetDateTime>,
         limit: usize,
     ) -> Result<usize, StoreError>;
+    async fn recurring(&self) -> Result<Vec<RecurringRecord>, StoreError>;
+    async fn advance_recurring(
+        &self,
+        from: Option<&RecurringRecord>,
+        to: &RecurringRecord,
+        events: &[Event],
+    ) -> Result<bool, StoreError>;
     async fn prune_before(
         &self,
         time: OffsetDateTime,

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
 use aftercommit_core::{BoxError, Fault, Headers, StoreError, Subscription};
 use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
 use aftercommit_outbox::driver::{
@@ -351,6 +351,13 @@ forward! {
         published: RangeInclusive<OffsetDateTime>,
         limit: usize,
     ) -> Result<usize, StoreError>;
+    async fn recurring(&self) -> Result<Vec<RecurringRecord>, StoreError>;
+    async fn advance_recurring(
+        &self,
+        from: Option<&RecurringRecord>,
+        to: &RecurringRecord,
+        events: &[Event],
+    ) -> Result<bool, StoreError>;
     async fn prune_before(
         &self,
         time: OffsetDateTime,

@@ -1,8 +1,8 @@
-//! The overview: what needs attention, each consumer, the relays, and the outbox's backlog.
+//! The overview: what needs attention, each consumer, the relays, the recurring events, and the outbox's backlog.
 
 use std::time::Duration;
 
-use aftercommit_admin::driver::ConsumerReport;
+use aftercommit_admin::driver::{ConsumerReport, RecurringReport};
 use aftercommit_admin::status::{Finding, Kind, Severity, Status};
 use aftercommit_core::driver::facts::ConditionKind;
 use aftercommit_inbox::dead_letters::State;
@@ -28,6 +28,7 @@ struct Overview {
     consumers: Result<Vec<Card>, Problem>,
     /// `None` if they are unknown.
     relays: Option<Vec<KnownRelay>>,
+    recurring: Vec<RecurringReport>,
     events: Option<EventBacklog>,
 }
 
@@ -71,6 +72,7 @@ pub(super) async fn show(session: Session) -> PageResult {
         is_counted: backlogs.is_some(),
         counts_age: counts.age,
         consumers: consumers.map(|all| all.into_iter().map(card).collect()),
+        recurring: RecurringReport::all(&reports),
         relays: reports.relays.ok(),
         events: backlogs.and_then(Backlogs::all_events),
     }))
@@ -136,6 +138,7 @@ fn link(finding: &Finding) -> String {
         (Kind::Unknown, None) => "doctor".to_owned(),
         (Kind::OutboxEventsFailed, None) => "outbox".to_owned(),
         (Kind::OutboxDelayed, None) => "outbox?view=pending".to_owned(),
+        (Kind::RecurringOverdue | Kind::RecurringEditWaiting, None) => "#recurring".to_owned(),
         (_, None) => "#relays".to_owned(),
     }
 }
@@ -146,6 +149,14 @@ fn relay_state(relay: &KnownRelay) -> Badge {
         _ if !relay.is_running => Tone::Bad.badge("Unresponsive"),
         Some(_) => Tone::Bad.badge("Not ready"),
         None => Tone::Good.badge("Running"),
+    }
+}
+
+const fn recurring_state(recurring: &RecurringReport) -> Badge {
+    match recurring {
+        RecurringReport { overdue: Some(_), .. } => Tone::Warning.badge("Overdue"),
+        RecurringReport { is_declared: false, .. } => Tone::Neutral.badge("Undeclared"),
+        _ => Tone::Good.badge("Active"),
     }
 }
 

@@ -21,7 +21,7 @@ const CUSTOM_VERSION: u128 = 8;
 pub struct Cause {
     consumer: ConsumerName,
     id: MessageId,
-    /// A message can have two calls, which count their events separately and must not produce the same ids.
+    /// A message can have three calls, which count their events separately and must not produce the same ids.
     call: &'static str,
     /// The number of ids so far for each destination, type and aggregate, by their digest.
     ordinals: Mutex<BTreeMap<u128, u64>>,
@@ -38,6 +38,12 @@ impl Cause {
     #[must_use]
     pub fn lease(consumer: &ConsumerName, id: &MessageId) -> Self {
         Self { call: "lease", ..Self::transaction(consumer, id) }
+    }
+
+    /// For the transaction that precedes the call of a lease handler.
+    #[must_use]
+    pub fn preparation(consumer: &ConsumerName, id: &MessageId) -> Self {
+        Self { call: "preparation", ..Self::transaction(consumer, id) }
     }
 
     /// Returns the id of the call's next event with this destination, type and aggregate.

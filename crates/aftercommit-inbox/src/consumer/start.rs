@@ -23,8 +23,8 @@ use crate::failures::{Storage, other_routes};
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
+use crate::maintenance::Maintenance;
 use crate::maintenance::topology::TopologyCheck;
-use crate::maintenance::{Maintenance, Ticks};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
 use crate::retention::{Intake, Pruning, REPUBLISHING_TIME, Retention};
@@ -180,7 +180,7 @@ async fn start(
     let routes = consumer.mode.routes().unwrap_or_default();
     subscriptions.iter_mut().for_each(|subscription| subscription.identify_handler(&routes));
     let mut startup = Startup::begin(&consumer, &*broker, &subscriptions).await?;
-    consumer.settings.ticks = Ticks(consumer.store.shared_state().first_tick);
+    consumer.settings.ticks = consumer.store.shared_state().ticks;
     let sessions = Sessions::new(&*consumer.store, !consumer.mode.is_leased());
     let limiter = consumer.settings.rate_limit.map(Limiter::new).transpose()?.map(Arc::new);
     let shared = Arc::new(Shared { consumer, broker, sessions, limiter });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::Destination;
-use aftercommit_core::driver::facts::{Loss, RelayHeartbeat};
+use aftercommit_core::driver::facts::{Loss, RecurringRecord, RelayHeartbeat};
 use time::OffsetDateTime;
 
 use super::{Activity, Instance, Pause};
@@ -59,6 +59,8 @@ pub struct Reports {
     pub losses: Read<Vec<RecordedLoss>>,
     /// The relays, sorted by id. One that has ended stays until another has run after it.
     pub relays: Read<Vec<KnownRelay>>,
+    /// The recurring events, sorted by name.
+    pub recurring: Read<Vec<RecurringRecord>>,
     /// The recorded subscriptions.
     pub deployments: Read<Vec<Deployment>>,
 }
@@ -75,6 +77,7 @@ impl Reports {
             sources: Ok(Vec::new()),
             losses: Ok(Vec::new()),
             relays: Ok(Vec::new()),
+            recurring: Ok(Vec::new()),
             deployments: Ok(Vec::new()),
         }
     }

@@ -11,6 +11,9 @@ use super::facts::{Backlogs, RecordedLoss, Reports, UnpublishedEvents};
 use crate::audit::{AuditEntry, AuditFilter, Change, Discarded, Progress};
 use crate::deployment::{Deployment, Wiring};
 
+/// Replaces an [erased](ConsumerControl::erase_errors) error text.
+pub const ERASED: &str = "(erased)";
+
 /// The records through which consumers and operators coordinate; see
 /// [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
 ///
@@ -94,6 +97,13 @@ pub trait ConsumerControl: Send + Sync {
 
     /// Deletes the heartbeats of the relays that are not running, and returns their number.
     async fn forget_relays(&self) -> Result<u64, StoreError>;
+
+    /// Replaces the error texts that do not show whose message they are about: those in the attempt counters of messages that are not
+    /// stored, and those in the heartbeats of unresponsive instances. Returns the number of rows. A dry run only counts them.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a statement fails.
+    async fn erase_errors(&self, is_dry_run: bool) -> Result<u64, StoreError>;
 
     /// Returns the record of each subscription, and one of [`Stage::Reported`](crate::deployment::Stage::Reported) for each other source
     /// whose progress is reported.

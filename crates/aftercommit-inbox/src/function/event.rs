@@ -16,9 +16,11 @@ use crate::store::InboxStore;
 #[diagnostic::on_unimplemented(
     message = "this function does not have the signature of an aftercommit handler",
     label = "expected an `async fn(&mut Connection, &Event[, &Message][, &State]) -> anyhow::Result<()>`",
+    note = "the first parameter is the connection, such as `&mut PgConnection`; for a helper that needs a `Transaction`, call `db.begin()`",
     note = "the event must implement `EventType` and `Deserialize`, and the error must be `Send + Sync`",
     note = "a last parameter `&State` needs `.with_state(state)` after the routes, with a state that is `Clone` or in an `Arc`",
-    note = "the future must be `Send`: hold no `Rc` or `std::sync::MutexGuard` across an `.await`"
+    note = "the future must be `Send`: hold no `Rc` or `std::sync::MutexGuard` across an `.await`",
+    note = "a closure needs annotated parameters and an annotated error type, and must be `Clone`; capture an `Arc`"
 )]
 pub trait EventFn<S: InboxStore, E, X, Args> {
     #[doc(hidden)]

@@ -33,6 +33,16 @@ impl<O> Success<O> for O {
     }
 }
 
+/// Expects whatever the function returns. With a plain `O`, a result of `()` would leave the compiler three choices.
+#[derive(Debug)]
+pub struct Returned<O>(pub(crate) O);
+
+impl<O> Success<Returned<O>> for O {
+    fn into_output(self) -> Returned<O> {
+        Returned(self)
+    }
+}
+
 impl Success<Handled> for () {
     fn into_output(self) -> Handled {
         Handled::Applied

@@ -26,8 +26,8 @@ impl<X> std::fmt::Debug for State<X> {
 /// Implemented by every async function that takes `A` and `B`, then optionally `C`, then the state if there is one,
 /// and whose result converts to `Result<Output, Failure>`.
 ///
-/// `AsyncFn` cannot replace it, because stable Rust cannot require that trait's future to be `Send`. `Args` only keeps the
-/// implementations apart.
+/// `AsyncFn` cannot replace it, because stable Rust cannot require that trait's future to be `Send`. An async closure that uses what
+/// it captures is only `FnOnce`, so each call takes a clone. `Args` only keeps the implementations apart.
 #[diagnostic::on_unimplemented(
     message = "this function does not have the signature of an aftercommit handler",
     label = "expected an `async fn({A}, {B}, …) -> anyhow::Result<()>`",
@@ -36,7 +36,7 @@ impl<X> std::fmt::Debug for State<X> {
     note = "the batch forms take `&[&T]` or `&[&Message]`",
     note = "a last parameter `&State` needs `.with_state(state)`, and `.with_state(state)` needs that parameter",
     note = "the future must be `Send`: hold no `Rc` or `std::sync::MutexGuard` across an `.await`",
-    note = "a closure needs annotated parameters and an annotated error type, and cannot borrow what it captures; pass that as state"
+    note = "a closure needs annotated parameters and an annotated error type, and must be `Clone`; capture an `Arc`"
 )]
 pub trait Signature<'a, A, B, C, X, Output, Args>: Send + Sync + 'static {
     /// The function's future.
@@ -54,7 +54,7 @@ macro_rules! signature {
         #[diagnostic::do_not_recommend]
         impl<'a, F, Fut, A, B, C, V, E, O: 'a $(, $X, $T)?> Signature<'a, A, B, C, $state, O, $args> for F
         where
-            F: Fn(A, B $(, $parameter)*) -> Fut + Send + Sync + 'static,
+            F: FnOnce(A, B $(, $parameter)*) -> Fut + Clone + Send + Sync + 'static,
             Fut: Future<Output = Result<V, E>> + Send + 'a,
             V: Success<O> + 'a,
             E: Into<Failure> + 'a,
@@ -63,7 +63,7 @@ macro_rules! signature {
             type Future = Map<Fut, fn(Result<V, E>) -> Result<O, Failure>>;
 
             fn invoke(&self, a: A, b: B, $c: C, $x: &'a $state) -> Self::Future {
-                self(a, b $(, $value)*).map(convert)
+                self.clone()(a, b $(, $value)*).map(convert)
             }
 
             fn has_one_result(&self) -> bool {

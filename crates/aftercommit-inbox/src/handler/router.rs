@@ -117,6 +117,14 @@ impl<S: InboxStore, X> Router<S, X> {
         self
     }
 
+    /// Adds the routes and rules of another router with the same state. The consumer refuses to start if both route one type and
+    /// version. Merge a router that needs no state after [`with_state`](Self::with_state).
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.0.merge(other.0);
+        self
+    }
+
     /// Gives the variants of your error type their classes, for all handlers; see [`Failure::classify`].
     #[must_use]
     pub fn classify<E: Error + 'static>(mut self, class_of: fn(&E) -> Option<FailureClass>) -> Self {

@@ -26,6 +26,13 @@ impl<H, X> std::fmt::Debug for Target<H, X> {
 }
 
 impl<H: Send + Sync + 'static, X: 'static> Target<H, X> {
+    pub(crate) fn map<J: 'static>(self, convert: fn(H) -> J) -> Target<J, X> {
+        match self {
+            Self::Ready(handler) => Target::Ready(convert(handler)),
+            Self::NeedsState(create) => Target::NeedsState(Box::new(move |state| convert(create(state)))),
+        }
+    }
+
     /// Joins two targets into one.
     pub(crate) fn join<G: Send + Sync + 'static, J: 'static>(
         self,
@@ -61,7 +68,11 @@ pub(crate) struct Route<H, X> {
 impl<H, X> Route<H, X> {
     /// `F` is the application's function or handler.
     pub(crate) fn new<F>(target: Target<H, X>) -> Self {
-        Self { target, functions: vec![std::any::type_name::<F>()], needs_version: false, topic: None }
+        Self::named(std::any::type_name::<F>(), target)
+    }
+
+    pub(crate) fn named(function: &'static str, target: Target<H, X>) -> Self {
+        Self { target, functions: vec![function], needs_version: false, topic: None }
     }
 
     fn bind(self, state: &X) -> Route<H, NoState> {
@@ -118,6 +129,8 @@ struct Rules {
     conflicts: Vec<String>,
     /// How to keep both of two functions in this mode.
     conflict_fix: &'static str,
+    /// The other errors, each with its fix.
+    mistakes: Vec<String>,
 }
 
 impl<H, X> Routes<H, X> {
@@ -128,12 +141,13 @@ impl<H, X> Routes<H, X> {
             classifiers: Vec::new(),
             conflicts: Vec::new(),
             conflict_fix,
+            mistakes: Vec::new(),
         };
         Self { versions: BTreeMap::new(), any_version: BTreeMap::new(), fallback: None, rules }
     }
 
     pub(crate) fn event<E: EventType>(&mut self, route: Route<H, X>) {
-        self.insert(E::TYPE.to_owned(), E::VERSION, Route { topic: Some(E::TOPIC), ..route });
+        self.insert(E::TYPE.to_owned(), E::VERSION.to_string(), Route { topic: Some(E::TOPIC), ..route });
     }
 
     /// Removes the route of `E`, so that the caller can add to it.
@@ -142,22 +156,48 @@ impl<H, X> Routes<H, X> {
     }
 
     pub(crate) fn on(&mut self, event_type: String, version: u32, route: Route<H, X>) {
-        self.insert(event_type, version, Route { needs_version: true, ..route });
+        self.insert(event_type, version.to_string(), Route { needs_version: true, ..route });
     }
 
-    fn insert(&mut self, event_type: String, version: u32, route: Route<H, X>) {
+    fn insert(&mut self, event_type: String, version: String, route: Route<H, X>) {
         let what = format!("{event_type} version {version}");
-        let is_ignored = self
-            .rules
-            .ignored
-            .iter()
-            .any(|(name, ignored)| *name == event_type && *ignored == version.to_string());
+        let is_ignored =
+            self.rules.ignored.iter().any(|(name, ignored)| *name == event_type && *ignored == version);
         let versions = self.versions.entry(event_type).or_default();
-        self.rules.note_conflict(&what, versions.get(&version.to_string()), &route.functions);
+        self.rules.note_conflict(&what, versions.get(&version), &route.functions);
         if is_ignored {
             self.rules.note_conflict_with("ignore", &what, &route.functions);
         }
-        versions.insert(version.to_string(), route);
+        versions.insert(version, route);
+    }
+
+    /// Adds the other table's routes and rules, as if they had been declared here.
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (event_type, versions) in other.versions {
+            for (version, route) in versions {
+                self.insert(event_type.clone(), version, route);
+            }
+        }
+        for (event_type, route) in other.any_version {
+            self.on_type(event_type, route);
+        }
+        for (event_type, version) in other.rules.ignored {
+            self.ignore_version(event_type, version);
+        }
+        if let Some(route) = other.fallback {
+            self.fallback(route);
+        }
+        if other.rules.ignores_others {
+            self.ignore_others();
+        }
+        self.rules.classifiers.extend(other.rules.classifiers);
+        self.rules.conflicts.extend(other.rules.conflicts);
+        self.rules.mistakes.extend(other.rules.mistakes);
+    }
+
+    /// Makes the consumer refuse to start. `reason` includes the fix.
+    pub(crate) fn refuse(&mut self, reason: String) {
+        self.rules.mistakes.push(reason);
     }
 
     pub(crate) fn on_type(&mut self, event_type: String, route: Route<H, X>) {
@@ -166,10 +206,13 @@ impl<H, X> Routes<H, X> {
     }
 
     pub(crate) fn ignore<E: EventType>(&mut self) {
-        let version = E::VERSION.to_string();
-        let earlier = self.versions.get(E::TYPE).and_then(|versions| versions.get(&version));
-        self.rules.note_conflict(&format!("{} version {version}", E::TYPE), earlier, &["ignore"]);
-        self.rules.ignored.push((E::TYPE, version));
+        self.ignore_version(E::TYPE, E::VERSION.to_string());
+    }
+
+    fn ignore_version(&mut self, event_type: &'static str, version: String) {
+        let earlier = self.versions.get(event_type).and_then(|versions| versions.get(&version));
+        self.rules.note_conflict(&format!("{event_type} version {version}"), earlier, &["ignore"]);
+        self.rules.ignored.push((event_type, version));
     }
 
     pub(crate) fn ignore_others(&mut self) {
@@ -216,8 +259,11 @@ impl<H, X> Routes<H, X> {
         summaries
     }
 
-    /// Fails if a route was given a second function.
+    /// Fails if a route was given a second function, or the table was [refused](Self::refuse).
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        if let Some(reason) = self.rules.mistakes.first() {
+            return Err(ConfigError::Invalid { what: "the router", reason: reason.clone() });
+        }
         if self.rules.conflicts.is_empty() {
             return Ok(());
         }

@@ -36,6 +36,8 @@ pub(crate) struct Connection {
     /// Set during the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
     /// or a graceful shutdown.
     pub(super) is_completing: bool,
+    /// Set during the transaction before a lease handler's call.
+    pub(super) is_preparing: bool,
     /// Leases may expire in an outage. Their holders get until then to renew them, because a takeover repeats a call.
     pub(super) no_takeover_before: Instant,
     pub(super) busy: Busy,
@@ -57,6 +59,7 @@ impl Connection {
             failures: 0,
             paused: None,
             is_completing: false,
+            is_preparing: false,
             no_takeover_before: Instant::now(),
             busy,
         }
@@ -153,6 +156,7 @@ impl Connection {
             handler,
             context,
             has_span: self.is_completing,
+            is_preparation: self.is_preparing,
             busy: &self.busy,
             stop: self.stop(),
         };

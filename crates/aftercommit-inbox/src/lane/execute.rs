@@ -22,7 +22,9 @@ impl Lane {
     /// Handles decoded jobs and settles them.
     pub(super) async fn run_jobs(&mut self, jobs: Vec<Job>) {
         match &*Arc::clone(&self.mode) {
-            Mode::Transactional(handler) => self.run_transactions(handler, jobs).await,
+            Mode::Transactional(handler) => {
+                self.run_transactions(handler, jobs).await;
+            }
             Mode::Leased(leasing) if jobs.iter().all(|job| job.is_ignored) => {
                 self.run_transactions(&leasing.ignore, jobs).await;
             }
@@ -36,8 +38,8 @@ impl Lane {
     }
 
     /// Runs transactions until each job has a verdict. Each transaction's jobs are settled before the next begins, so
-    /// that a slow handler delays no earlier acknowledgement.
-    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler, jobs: Vec<Job>) {
+    /// that a slow handler delays no earlier acknowledgement. Returns a job whose call has been prepared, and which has none yet.
+    pub(super) async fn run_transactions(&mut self, handler: &AnyHandler, jobs: Vec<Job>) -> Option<Job> {
         let mut plan = BatchPlan::new(jobs);
         // Another message of the batch may succeed during a reported outage, because it does not need the dependency.
         let mut reported_by = None;
@@ -71,6 +73,13 @@ impl Lane {
                         self.take_limit = verdicts.len().max(1);
                     }
                     plan.close(group, verdicts);
+                }
+                TransactionEnd::Prepared => {
+                    self.connection.rule_out_outage();
+                    if reported_by.is_some() {
+                        self.outage = None;
+                    }
+                    return group.jobs.pop();
                 }
                 TransactionEnd::Failed { job, failed, slow } => {
                     if failed.early.is_some()
@@ -137,6 +146,7 @@ impl Lane {
         }
         // Jobs that `next` found to be lost, or that the shutdown prevented from starting.
         self.settle_jobs(plan.take_done()).await;
+        None
     }
 
     /// Runs a transaction, and measures it. Returns `None` if the lane stops or the jobs are lost before it may begin.

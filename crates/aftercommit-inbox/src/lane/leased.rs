@@ -235,12 +235,18 @@ impl Lane {
 
     /// Calls the handler without a connection, and commits the completion.
     pub(super) async fn run_leased(&mut self, leasing: &Leasing, mut job: Job) {
+        // After a panic the call goes ahead unprepared, which a router refuses.
+        let is_prepared = catch(|| leasing.handler.needs_preparation(&job.message)).unwrap_or(false);
+        if is_prepared {
+            let Some(prepared) = self.run_preparation(leasing, job).await else { return };
+            job = prepared;
+        }
         self.connection.release_for_call().await;
         let Some(calling) = self.enter_call(std::slice::from_ref(&job)).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
         let call = match self.renew_if_expired(leasing, &job).await {
-            Ok(held) => Arc::clone(&leasing.handler).call(held),
+            Ok(held) => Arc::clone(&leasing.handler).call(held, is_prepared),
             Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
         };
         self.connection.busy.touch();
@@ -264,6 +270,21 @@ impl Lane {
             }
             Err(error) => self.after_failed_call(job, error, began).await,
         }
+    }
+
+    /// Commits the transaction before the call. Returns the job unless that has settled it.
+    async fn run_preparation(&mut self, leasing: &Leasing, job: Job) -> Option<Job> {
+        let preparation = match self.renew_if_expired(leasing, &job).await {
+            Ok(held) => Arc::clone(&leasing.handler).preparation(held),
+            Err(verdict) => {
+                self.settle_jobs(vec![(job, verdict)]).await;
+                return None;
+            }
+        };
+        self.connection.is_preparing = true;
+        let prepared = self.run_transactions(&preparation, vec![job]).await;
+        self.connection.is_preparing = false;
+        prepared
     }
 
     async fn after_failed_call(&mut self, job: Job, error: CallError, began: Instant) {
@@ -308,7 +329,8 @@ impl Lane {
 
     /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
     pub(super) async fn retry_completion(&mut self, done: &mut Vec<(Job, Verdict)>) -> Option<Job> {
-        let held = self.held.as_mut()?;
+        // A preparation has no call to protect, so it fails like any handler.
+        let held = self.held.as_mut().filter(|_| !self.connection.is_preparing)?;
         let (job, verdict) = done.last_mut()?;
         let context = &*self.context;
         let backoff = match verdict {
@@ -325,7 +347,7 @@ impl Lane {
                     self.abandon_completion(job, failed).await;
                     return None;
                 };
-                context.health.record_error(&failed.error);
+                context.health.record_failure(job, failed);
                 tracing::warn!(
                     consumer = %context.consumer, message_id = %inert(&job.id), error = %inert(&failed.error),
                     "failed to commit the result of a successful call; retrying without repeating the call"

@@ -37,7 +37,7 @@ impl Lane {
     pub(super) fn pause_for_infrastructure(&mut self, failed: &Failed, began: Instant) -> Duration {
         let Context { consumer, health, metrics, handler_gate, policy, .. } = &*self.context;
         tracing::warn!(%consumer, lane = self.index, error = %inert(&failed.error), "the handler reports an infrastructure failure; pausing consumption");
-        health.record_error(&failed.error);
+        health.record_error("the handler reported an infrastructure failure");
         if self.outage.is_none() {
             metrics.pauses.increment(1);
         }

@@ -55,7 +55,7 @@ impl Lane {
         let Some(job) = self.unblocked(vec![job]).pop() else { return };
         if job.id_error.is_some() {
             // It can be neither claimed nor counted.
-            self.context.health.record_error(&failed.error);
+            self.context.health.record_failure(&job, &failed);
             let failed = Failed { is_final: true, ..failed };
             return self.move_on(job, Reason::Attempt(failed, unrecorded(1), Recorded::No)).await;
         }
@@ -112,7 +112,7 @@ impl Lane {
         let was_taken_over = !self.release_lease().await?;
         if failed.is_caused_by::<ReusedId>() {
             // The counters of its id are those of the other message.
-            self.context.health.record_error(&failed.error);
+            self.context.health.record_failure(job, &failed);
             return Some(Reason::Attempt(failed, unrecorded(1), Recorded::No));
         }
         if was_taken_over && !failed.broke_transaction {
@@ -131,7 +131,7 @@ impl Lane {
                 return Some(Reason::Early(failed, timeout));
             }
         }
-        context.health.record_error(&failed.error);
+        context.health.record_failure(job, &failed);
         if failed.is_caused_by::<Throttled>() && !failed.broke_transaction {
             return Some(Reason::Uncounted(failed));
         }

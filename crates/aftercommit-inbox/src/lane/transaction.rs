@@ -17,17 +17,20 @@ use crate::job::{Failed, Job, Recorded, Verdict};
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
 use crate::lane::reused_id::{Reuse, first_reuse};
+use crate::lease::preparation::CALL_FOLLOWS;
 use crate::store::erased::{AnySession, AnyStore};
 use crate::store::{
     BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxRecord, NextClaim, PartlyApplied, StoreError, WriteLockHeld,
     is_caused_by,
 };
 
-/// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
+/// How a transaction ended. Only `Committed` and `Prepared` have changed the database, except that after [`Fault::Unknown`] the outcome
 /// is unknown.
 pub(crate) enum TransactionEnd {
     /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
     Committed { verdicts: Vec<Verdict>, wrote: bool, has_claimed_next: bool },
+    /// A preparation has committed without the inbox record, and the call follows.
+    Prepared,
     /// A handler failed, or a job reuses an id; the index is of that job, where it is known. `slow`: the call lasted long enough to
     /// have hit the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
@@ -47,6 +50,8 @@ pub(crate) struct Transaction<'a> {
     pub(crate) context: &'a Context,
     /// Set in lease mode, where the span began with the handler's effect.
     pub(crate) has_span: bool,
+    /// Whether the handler is the [preparation](crate::lease::preparation) of a lease handler's call.
+    pub(crate) is_preparation: bool,
     pub(crate) busy: &'a Busy,
     pub(crate) stop: &'a CancellationToken,
 }
@@ -70,6 +75,7 @@ impl Transaction<'_> {
             // After an abort, the handler may have left the connection in any state.
             TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
             TransactionEnd::Committed { .. }
+            | TransactionEnd::Prepared
             | TransactionEnd::Unavailable { .. }
             | TransactionEnd::Infrastructure { .. } => false,
         };
@@ -123,6 +129,14 @@ impl Transaction<'_> {
         }
         let (handled, has_appended) = detect_append(pin!(self.handle(session, jobs, &claimed))).await;
         let handled = handled?;
+        if self.is_preparation && handled == [CALL_FOLLOWS] {
+            session.unclaim(&self.context.consumer, &[&jobs[0].id]).await?;
+            session.prove_and_commit(&self.context.consumer, &[]).await?;
+            if has_appended {
+                self.store.wake_relays();
+            }
+            return Ok(TransactionEnd::Prepared);
+        }
         let (done, not_started) = claimed.split_at(handled.len());
         let decided = not_started.first().copied().unwrap_or(jobs.len());
         let ids = |is_done: bool| -> Vec<&MessageId> {

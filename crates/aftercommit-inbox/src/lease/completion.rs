@@ -9,6 +9,7 @@ use async_trait::async_trait;
 
 use super::group::{Acquisitions, Groups};
 use super::heartbeat::{Held, HeldIds, Renewal};
+use super::preparation::Preparation;
 use super::{
     Acquisition, CalleeId, Lease, LeaseHandler, LeaseKey, LeaseStore, Lookup, LookupRequest, PastCall,
 };
@@ -80,9 +81,9 @@ erased_trait! {
     }
 }
 
-struct WithStore<S, H> {
-    store: Arc<S>,
-    handler: H,
+pub(super) struct WithStore<S, H> {
+    pub(super) store: Arc<S>,
+    pub(super) handler: H,
 }
 
 impl<S: LeaseStore, H: LeaseHandler<S>> WithStore<S, H> {
@@ -115,6 +116,11 @@ erased_trait! {
             self.handler.has_route(event_type, version)
         }
         fn callee(&self, message: &Message) -> Option<CalleeId> { self.handler.callee(message) }
+        fn needs_preparation(&self, message: &Message) -> bool { self.handler.needs_preparation(message) }
+        fn preparation(self: Arc<Self>, held: &Held) -> AnyHandler {
+            let key = Arc::clone(&held.lease.key);
+            erase(Preparation { leasing: self, key, renewal: Arc::clone(&held.renewal) })
+        }
         fn send(self: Arc<Self>, lease: Lease) -> HandlerCall<'static, Option<Handled>> {
             Box::pin(async move {
                 let output = self.handle(&lease).await?;
@@ -124,8 +130,8 @@ erased_trait! {
         fn send_batch(self: Arc<Self>, leases: Vec<Lease>) -> HandlerCall<'static, Option<Handled>> {
             Box::pin(async move { self.handler.handle_batch(&leases).await.map(|()| Some(Handled::Applied)) })
         }
-        fn call(self: Arc<Self>, held: &Held) -> HandlerCall<'static, (AnyHandler, Option<Handled>)> {
-            let lease = held.lease.clone();
+        fn call(self: Arc<Self>, held: &Held, is_prepared: bool) -> HandlerCall<'static, (AnyHandler, Option<Handled>)> {
+            let lease = Lease { is_prepared, ..held.lease.clone() };
             let renewal = Arc::clone(&held.renewal);
             Box::pin(async move {
                 let output = self.handle(&lease).await?;

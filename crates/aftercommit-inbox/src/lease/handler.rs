@@ -6,7 +6,7 @@ use aftercommit_core::{ConfigError, Failure, Message, RouteSummary};
 use async_trait::async_trait;
 use serde::de::DeserializeOwned;
 
-use super::{CalleeId, Lease};
+use super::{CalleeId, Decision, Lease};
 use crate::function::result::{Success, convert};
 use crate::handler::Handled;
 use crate::handler::decode::json;
@@ -83,6 +83,25 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
         Err(Failure::infrastructure(
             "the handler cannot send batches; implement LeaseHandler::handle_batch, or remove max_batch",
         ))
+    }
+
+    /// Whether the message's call needs a [preparation](Self::prepare). Default: `false`. A handler that wraps another should forward both.
+    fn needs_preparation(&self, message: &Message) -> bool {
+        let _ = message;
+        false
+    }
+
+    /// Runs in a transaction before the first call, under the lease, and decides whether there is a call. It commits once for a
+    /// message, so a retry, a takeover or a replay only repeats the call.
+    ///
+    /// # Errors
+    /// [`Failure`]: its writes are rolled back, and the message is retried or dead-lettered.
+    ///
+    /// # Cancel safety
+    /// As [`Handler::handle`](crate::Handler::handle).
+    async fn prepare(&self, db: &mut S::Connection, message: &Message) -> Result<Decision, Failure> {
+        let _ = (db, message);
+        Ok(Decision::Call)
     }
 
     /// Performs the external effect, at least once. It holds no transaction and no connection.

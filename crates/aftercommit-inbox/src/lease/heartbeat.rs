@@ -97,8 +97,14 @@ impl Held {
     {
         let Grant { key, attempt, idempotency_key, duration, requested_at } = grant;
         let (valid_until, receiver) = watch::channel(requested_at + duration);
-        let lease =
-            Lease { key: Arc::clone(&key), attempt, idempotency_key, message, valid_until: Some(receiver) };
+        let lease = Lease {
+            key: Arc::clone(&key),
+            attempt,
+            idempotency_key,
+            is_prepared: false,
+            message,
+            valid_until: Some(receiver),
+        };
         let ended = CancellationToken::new();
         let renewal = Arc::<Renewal>::default();
         let held = Self {

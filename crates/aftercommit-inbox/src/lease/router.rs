@@ -1,18 +1,18 @@
 //! The router of lease mode.
 
-use std::any::Any;
+use std::any::{Any, type_name_of_val};
 use std::error::Error;
 
 use aftercommit_core::{ConfigError, EventType, Failure, FailureClass, Message, RouteSummary};
 use async_trait::async_trait;
 
-use super::{CalleeId, Lease, LeaseHandler};
-use crate::function::{Call, Commit, CommitFn, LeaseEventFn, NoState};
+use super::route::LeaseRoute;
+use super::{CalleeId, Decision, Lease, LeaseHandler};
+use crate::function::result::Returned;
+use crate::function::{CommitFn, LeaseEventFn, NoState, PrepareFn};
 use crate::handler::Handled;
 use crate::handler::routes::{Match, Route, Routes, Target};
 use crate::store::InboxStore;
-
-type AnyRoute<S> = Box<dyn LeaseHandler<S, Output = RouteOutput>>;
 
 /// A lease handler that routes messages by event type and schema version, with the rules of [`Router`](crate::Router).
 ///
@@ -26,11 +26,11 @@ type AnyRoute<S> = Box<dyn LeaseHandler<S, Output = RouteOutput>>;
 /// # impl Provider { async fn charge(&self, cents: i64, key: &str) -> std::io::Result<u64> { Ok(1) } }
 /// # #[derive(serde::Deserialize)] struct OrderPlaced { cents: i64 }
 /// # impl aftercommit_core::EventType for OrderPlaced { const TOPIC: &str = "orders"; const TYPE: &str = "order.placed"; }
-/// async fn charge(order: &OrderPlaced, lease: Lease, provider: &Provider) -> anyhow::Result<u64> {
+/// async fn charge(order: &OrderPlaced, lease: &Lease, provider: &Provider) -> anyhow::Result<u64> {
 ///     Ok(provider.charge(order.cents, lease.idempotency_key()).await?)
 /// }
 ///
-/// async fn save(db: &mut PgConnection, receipt: &u64) -> anyhow::Result<()> {
+/// async fn save(db: &mut PgConnection, order: &OrderPlaced, receipt: &u64) -> anyhow::Result<()> {
 ///     Ok(())
 /// }
 ///
@@ -40,7 +40,7 @@ type AnyRoute<S> = Box<dyn LeaseHandler<S, Output = RouteOutput>>;
 /// # }
 /// ```
 #[non_exhaustive]
-pub struct LeaseRouter<S: InboxStore, X = NoState>(Routes<AnyRoute<S>, X>);
+pub struct LeaseRouter<S: InboxStore, X = NoState>(Routes<LeaseRoute<S>, X>);
 
 impl<S: InboxStore, X: 'static> LeaseRouter<S, X> {
     /// Creates a router without routes.
@@ -49,34 +49,79 @@ impl<S: InboxStore, X: 'static> LeaseRouter<S, X> {
         Self(Routes::new("give each its own consumer, because a LeaseRouter has no `also`"))
     }
 
-    /// Routes the type and version of `E` to an `async fn(&E, Lease[, &State])`, as [`Router::event`](crate::Router::event) does.
+    /// Routes the type and version of `E` to an `async fn(&E, &Lease[, &State])`, as [`Router::event`](crate::Router::event) does.
+    /// It may also take the event or the lease by value.
     ///
     /// The function returns `()` or [`Handled`], and any error that converts into a [`Failure`], such as `anyhow::Error`.
     #[must_use]
-    pub fn event<E: EventType, Args>(self, function: impl LeaseEventFn<E, Handled, X, Args>) -> Self {
-        self.route(function, Target::Ready(Box::new(NoWrites)))
+    pub fn event<E: EventType, Args>(mut self, function: impl LeaseEventFn<E, Handled, X, Args>) -> Self {
+        let name = type_name_of_val(&function);
+        self.0.event::<E>(Route::named(name, function.into_target().map(LeaseRoute::without_commit)));
+        self
     }
 
     /// Like [`event`](Self::event), for a function whose result is written to the database.
     ///
-    /// `commit` is an `async fn(&mut Connection, &Output[, &Message][, &State])`. Its writes commit once, with the inbox record; see
+    /// `commit` is an `async fn(&mut Connection, &E, &Output[, &State])`, which may leave out an output of `()`, or an
+    /// `async fn(&mut Connection, &Output[, &Message][, &State])`. Its writes commit once, with the inbox record; see
     /// [`LeaseHandler::complete`].
     #[must_use]
     pub fn event_with_commit<E: EventType, O: Send + Sync + 'static, Args, CommitArgs>(
-        self,
-        function: impl LeaseEventFn<E, O, X, Args>,
-        commit: impl CommitFn<S, O, X, CommitArgs>,
+        mut self,
+        function: impl LeaseEventFn<E, Returned<O>, X, Args>,
+        commit: impl CommitFn<S, E, O, X, CommitArgs>,
     ) -> Self {
-        self.route(function, commit.into_target())
+        let name = type_name_of_val(&function);
+        let target = function.into_target().join(commit.into_target(), LeaseRoute::with_commit);
+        self.0.event::<E>(Route::named(name, target));
+        self
     }
 
-    fn route<E: EventType, O: Send + Sync + 'static, Args, F: LeaseEventFn<E, O, X, Args>>(
-        mut self,
-        function: F,
-        commit: Target<Box<dyn Commit<S, O>>, X>,
-    ) -> Self {
-        let target = function.into_target().join(commit, |call, commit| erased(Functions { call, commit }));
-        self.0.event::<E>(Route::new::<F>(target));
+    /// Gives the route of `E` a transaction before its call: an `async fn(&mut Connection, &E[, &Message][, &State])` that returns a
+    /// [`Decision`]. It marks the work as started, or finds that it is no longer wanted. It commits once for a message, so a retry
+    /// only repeats the call.
+    ///
+    /// The consumer refuses to start unless `E` was routed before this call, or if it gets two such functions.
+    ///
+    /// ```
+    /// # use aftercommit_inbox::{Decision, InboxStore, Lease, LeaseRouter};
+    /// # struct PgConnection;
+    /// # async fn mark_as_paying(db: &mut PgConnection, id: i64) -> anyhow::Result<bool> { Ok(true) }
+    /// # #[derive(serde::Deserialize)] struct PayoutRequested { id: i64 }
+    /// # impl aftercommit_core::EventType for PayoutRequested { const TOPIC: &str = "payouts"; const TYPE: &str = "payout.requested"; }
+    /// # async fn pay(payout: &PayoutRequested, lease: &Lease) -> anyhow::Result<()> { Ok(()) }
+    /// async fn start(db: &mut PgConnection, payout: &PayoutRequested) -> anyhow::Result<Decision> {
+    ///     let is_still_wanted = mark_as_paying(db, payout.id).await?;
+    ///     Ok(if is_still_wanted { Decision::Call } else { Decision::Skip })
+    /// }
+    ///
+    /// # fn example<S: InboxStore<Connection = PgConnection>>() -> LeaseRouter<S> {
+    /// LeaseRouter::new().event(pay).before(start)
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn before<E: EventType, Args>(mut self, function: impl PrepareFn<S, E, X, Args>) -> Self {
+        let name = type_name_of_val(&function);
+        let Some(mut route) = self.0.take::<E>() else {
+            self.0.refuse(format!("{name} has no call to precede; route {} first, and then add it", E::TYPE));
+            return self;
+        };
+        if let [earlier, _call] = route.functions[..] {
+            self.0.refuse(format!(
+                "{name} would replace {earlier} before the call for {}; combine the two",
+                E::TYPE
+            ));
+        }
+        route.target = route.target.join(function.into_target(), LeaseRoute::preceded_by);
+        route.functions.insert(0, name);
+        self.0.event::<E>(route);
+        self
+    }
+
+    /// As [`Router::merge`](crate::Router::merge).
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.0.merge(other.0);
         self
     }
 
@@ -130,8 +175,8 @@ impl<S: InboxStore, X: 'static> LeaseRouter<S, X> {
     }
 }
 
-fn route_of<S: InboxStore, X, H: LeaseHandler<S>>(handler: H) -> Route<AnyRoute<S>, X> {
-    Route::new::<H>(Target::Ready(erased(handler)))
+fn route_of<S: InboxStore, X, H: LeaseHandler<S>>(handler: H) -> Route<LeaseRoute<S>, X> {
+    Route::new::<H>(Target::Ready(LeaseRoute::new(handler)))
 }
 
 impl<S: InboxStore, X: 'static> Default for LeaseRouter<S, X> {
@@ -149,24 +194,24 @@ impl<S: InboxStore, X> std::fmt::Debug for LeaseRouter<S, X> {
 /// What the function of a [`LeaseRouter`]'s route has returned.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct RouteOutput(Box<dyn Any + Send + Sync>);
+pub struct RouteOutput(pub(super) Box<dyn Any + Send + Sync>);
 
 #[async_trait]
 impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
     type Output = RouteOutput;
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.0.find(message)?.handler().map_or(Ok(()), |handler| handler.decode(message))
+        self.0.find(message)?.handler().map_or(Ok(()), |route| route.handler.decode(message))
     }
 
     fn ignores(&self, message: &Message) -> bool {
         let found = self.0.find(message);
-        found.is_ok_and(|found| found.handler().is_none_or(|handler| handler.ignores(message)))
+        found.is_ok_and(|found| found.handler().is_none_or(|route| route.handler.ignores(message)))
     }
 
     fn circuit_breaker_ignores(&self, message: &Message) -> bool {
         match self.0.find(message) {
-            Ok(Match::Route(handler)) => handler.circuit_breaker_ignores(message),
+            Ok(Match::Route(route)) => route.handler.circuit_breaker_ignores(message),
             _ => true,
         }
     }
@@ -184,20 +229,32 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
     }
 
     fn callee(&self, message: &Message) -> Option<CalleeId> {
-        self.0.find(message).ok()?.handler()?.callee(message)
+        let route = self.0.find(message).ok()?.handler()?;
+        // A preparation needs a lease.
+        route.handler.callee(message).filter(|_| !route.needs_preparation(message))
+    }
+
+    fn needs_preparation(&self, message: &Message) -> bool {
+        let route = self.0.find(message).ok().and_then(|found| found.handler());
+        route.is_some_and(|route| route.needs_preparation(message))
+    }
+
+    async fn prepare(&self, db: &mut S::Connection, message: &Message) -> Result<Decision, Failure> {
+        let Some(route) = self.0.find(message)?.handler() else { return Ok(Decision::Call) };
+        route.prepare(db, message).await.map_err(|failure| self.0.classified(failure))
     }
 
     async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
         let Some(first) = leases.first() else { return Ok(()) };
-        let Some(handler) = self.0.find(first.message())?.handler() else { return Ok(()) };
-        handler.handle_batch(leases).await.map_err(|failure| self.0.classified(failure))
+        let Some(route) = self.0.find(first.message())?.handler() else { return Ok(()) };
+        route.handler.handle_batch(leases).await.map_err(|failure| self.0.classified(failure))
     }
 
     async fn handle(&self, lease: &Lease) -> Result<RouteOutput, Failure> {
-        let Some(handler) = self.0.find(lease.message())?.handler() else {
+        let Some(route) = self.0.find(lease.message())?.handler() else {
             return Ok(RouteOutput(Box::new(())));
         };
-        handler.handle(lease).await.map_err(|failure| self.0.classified(failure))
+        route.call(lease).await.map_err(|failure| self.0.classified(failure))
     }
 
     async fn complete(
@@ -206,112 +263,11 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
         output: &RouteOutput,
         message: &Message,
     ) -> Result<Handled, Failure> {
-        let Some(handler) = self.0.find(message)?.handler() else { return Ok(Handled::Applied) };
-        handler.complete(db, output, message).await.map_err(|failure| self.0.classified(failure))
+        let Some(route) = self.0.find(message)?.handler() else { return Ok(Handled::Applied) };
+        route.handler.complete(db, output, message).await.map_err(|failure| self.0.classified(failure))
     }
 
     fn result_without_writes(&self, output: &RouteOutput, message: &Message) -> Option<Handled> {
-        self.0.find(message).ok()?.handler()?.result_without_writes(output, message)
-    }
-}
-
-/// Hides the type of a handler's output, which differs between routes.
-struct Erased<H>(H);
-
-fn erased<S: InboxStore>(handler: impl LeaseHandler<S>) -> AnyRoute<S> {
-    Box::new(Erased(handler))
-}
-
-#[async_trait]
-impl<S: InboxStore, H: LeaseHandler<S>> LeaseHandler<S> for Erased<H> {
-    type Output = RouteOutput;
-
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.0.decode(message)
-    }
-
-    fn ignores(&self, message: &Message) -> bool {
-        self.0.ignores(message)
-    }
-
-    fn circuit_breaker_ignores(&self, message: &Message) -> bool {
-        self.0.circuit_breaker_ignores(message)
-    }
-
-    fn callee(&self, message: &Message) -> Option<CalleeId> {
-        self.0.callee(message)
-    }
-
-    async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {
-        self.0.handle_batch(leases).await
-    }
-
-    async fn handle(&self, lease: &Lease) -> Result<RouteOutput, Failure> {
-        Ok(RouteOutput(Box::new(self.0.handle(lease).await?)))
-    }
-
-    async fn complete(
-        &self,
-        db: &mut S::Connection,
-        output: &RouteOutput,
-        message: &Message,
-    ) -> Result<Handled, Failure> {
-        let other_route =
-            || Failure::invariant("the output is of another route; complete the message that was leased");
-        self.0.complete(db, output.0.downcast_ref().ok_or_else(other_route)?, message).await
-    }
-
-    fn result_without_writes(&self, output: &RouteOutput, message: &Message) -> Option<Handled> {
-        self.0.result_without_writes(output.0.downcast_ref()?, message)
-    }
-}
-
-/// The two functions of a typed route.
-struct Functions<S: InboxStore, O> {
-    call: Box<dyn Call<O>>,
-    commit: Box<dyn Commit<S, O>>,
-}
-
-#[async_trait]
-impl<S: InboxStore, O: Send + Sync + 'static> LeaseHandler<S> for Functions<S, O> {
-    type Output = O;
-
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.call.decode(message)
-    }
-
-    async fn handle(&self, lease: &Lease) -> Result<O, Failure> {
-        self.call.call(lease).await
-    }
-
-    async fn complete(
-        &self,
-        db: &mut S::Connection,
-        output: &O,
-        message: &Message,
-    ) -> Result<Handled, Failure> {
-        self.commit.commit(db, output, message).await
-    }
-
-    fn result_without_writes(&self, output: &O, _: &Message) -> Option<Handled> {
-        self.commit.result_without_writes(output)
-    }
-}
-
-struct NoWrites;
-
-#[async_trait]
-impl<S: InboxStore> Commit<S, Handled> for NoWrites {
-    async fn commit(
-        &self,
-        _: &mut S::Connection,
-        handled: &Handled,
-        _: &Message,
-    ) -> Result<Handled, Failure> {
-        Ok(*handled)
-    }
-
-    fn result_without_writes(&self, handled: &Handled) -> Option<Handled> {
-        Some(*handled)
+        self.0.find(message).ok()?.handler()?.handler.result_without_writes(output, message)
     }
 }

@@ -84,6 +84,20 @@ pub trait LeaseStore: InboxStore {
         after: Duration,
     ) -> Result<bool, StoreError>;
 
+    /// Marks the message as [prepared](crate::LeaseHandler::prepare), inside a transaction that has claimed it, and returns whether it
+    /// was not yet. The mark outlasts the lease. No instance can take over until the transaction ends.
+    ///
+    /// # Errors
+    /// As [`complete_lease`](Self::complete_lease).
+    ///
+    /// # Cancel safety
+    /// As [`complete_lease`](Self::complete_lease).
+    async fn mark_prepared(
+        &self,
+        db: &mut Self::Connection,
+        key: &LeaseKey,
+    ) -> Result<Result<bool, NotHeld>, StoreError>;
+
     /// Clears the lease inside the transaction that has claimed the message. No instance can take over until that ends.
     ///
     /// # Errors

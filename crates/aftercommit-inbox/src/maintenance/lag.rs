@@ -14,9 +14,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Early enough for an operator who lists the instances after a deploy.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 
-/// A longer interval could overflow the clock.
-const MAX_INTERVAL: Duration = Duration::from_hours(24 * 365);
-
 impl Maintenance {
     /// The gauge is NaN while the lag is unknown, so that an old value does not pass for a current one.
     pub(super) async fn measure_lag(self: Arc<Self>, mut advisor: Option<Advisor>) {
@@ -40,7 +37,7 @@ impl Maintenance {
                 advisor = None;
             }
             // On the shared instants, a broker can combine the queries of several subscriptions.
-            tokio::time::sleep_until(self.settings.ticks.next(every.min(MAX_INTERVAL))).await;
+            tokio::time::sleep_until(self.settings.ticks.next(every)).await;
         }
     }
 }

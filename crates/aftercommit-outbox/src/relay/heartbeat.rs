@@ -1,5 +1,6 @@
 //! Reports the relay's state to operators.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ pub(crate) struct Heartbeats {
     pub(crate) signals: ReportedSignals,
     /// Down while a consumer keeps the relay from pruning.
     pub(crate) pruning: Signal,
+    pub(crate) recurring: BTreeMap<String, String>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -80,6 +82,7 @@ impl Heartbeats {
         heartbeat.id = self.id.clone();
         heartbeat.has_stopped = self.stop.is_cancelled();
         heartbeat.target = Some(self.target.clone());
+        heartbeat.recurring = self.recurring.clone();
         heartbeat.number = previous.number;
         let reasons =
             [(ConditionKind::NotReady, not_ready), (ConditionKind::RetentionBlocked, self.pruning.reason())];

@@ -1,5 +1,6 @@
 //! Relay settings and their validation.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use aftercommit_core::driver::target::{DestinationLimit, RelayTarget};
@@ -7,6 +8,7 @@ use aftercommit_core::{Broker, ConfigError};
 
 use crate::lane::traffic::IDLE_INTERVAL;
 use crate::order::Orders;
+use crate::recurring::Recurring;
 use crate::sender::unroutable::AllowedUnroutable;
 
 /// For how long published events are kept. A consumer's default retention allows for their republishing during that time.
@@ -33,6 +35,7 @@ pub(crate) struct Settings {
     pub(crate) destinations: DestinationLimit,
     pub(crate) has_second_limit: bool,
     pub(crate) topic_prefix: String,
+    pub(crate) recurring: Vec<Recurring>,
 }
 
 impl Default for Settings {
@@ -56,6 +59,7 @@ impl Default for Settings {
             destinations: DestinationLimit::default(),
             has_second_limit: false,
             topic_prefix: String::new(),
+            recurring: Vec::new(),
         }
     }
 }
@@ -89,6 +93,11 @@ impl Settings {
             if zero {
                 return Err(ConfigError::Zero { what });
             }
+        }
+        let mut names = HashSet::new();
+        if let Some(repeated) = self.recurring.iter().find(|it| !names.insert(it.name())) {
+            let reason = format!("two have the name {}; give each its own", repeated.name());
+            return Err(ConfigError::Invalid { what: "the list of recurring events", reason });
         }
         if self.has_second_limit {
             let reason = "a second call of only_destinations or except_destinations would replace the first; name all destinations in one";

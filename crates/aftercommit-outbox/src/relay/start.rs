@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
+use crate::relay::occurrences::Occurrences;
 use crate::relay::other_relays::{self, OtherRelays};
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
@@ -141,9 +142,19 @@ pub(super) fn spawn(
             target,
             signals: Arc::clone(&reported),
             pruning,
+            recurring: settings.recurring.iter().map(|it| (it.name().to_owned(), it.definition())).collect(),
             stop: stop.clone(),
         };
         tasks.spawn(heartbeats.run(others));
+        if !settings.recurring.is_empty() {
+            let occurrences = Occurrences {
+                store: Arc::clone(&store.inner),
+                settings: Arc::clone(&settings),
+                lanes: WakeHandle(Arc::clone(&wake)),
+                stop: stop.clone(),
+            };
+            tasks.spawn(occurrences.run());
+        }
         let probe = BrokerProbe { broker, sender, settings: Arc::clone(&settings) };
         tasks.spawn(Maintenance { store, every, retention, prune_limit, probe }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");

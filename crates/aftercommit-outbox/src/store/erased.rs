@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
 use aftercommit_core::{BoxFuture, StoreError, Subscription, erased_trait};
 use time::OffsetDateTime;
 
 use super::{Backlog, ClaimRequest, Claimed, OutboxStore, Token, Unsent};
+use crate::event::Event;
 use crate::moves::{MoveTarget, Moved};
 use crate::relay::running::WakeHandle;
 use crate::routes::{RecordedConsumer, RouteRecord};
@@ -35,6 +36,9 @@ erased_trait! {
         fn last_relay(self: &Self) -> Call<'_, Option<RelayHeartbeat>>;
         fn running_relays(self: &Self) -> Call<'_, Vec<RelayHeartbeat>>;
         fn recorded_consumers(self: &Self) -> Call<'_, Vec<RecordedConsumer>>;
+        fn recurring(self: &Self) -> Call<'_, Vec<RecurringRecord>>;
+        fn advance_recurring<'a>(self: &'a Self, from: Option<&'a RecurringRecord>, to: &'a RecurringRecord, events: &'a [Event])
+            -> Call<'a, bool>;
         fn now(self: &Self) -> Call<'_, OffsetDateTime>;
         fn route<'a>(self: &'a Self, route: &'a Subscription) -> Call<'a, Option<RouteRecord>>;
         fn record_missing<'a>(self: &'a Self, route: &'a Subscription, since: Option<OffsetDateTime>) -> Call<'a, ()>;

@@ -4,6 +4,7 @@
 //! dialect's own methods also need, such as `StoreError`, come from the imports of its module.
 
 pub(super) mod outbox;
+pub(super) mod producer;
 
 /// Completes an implementation of `InboxStore`.
 macro_rules! impl_inbox_store {

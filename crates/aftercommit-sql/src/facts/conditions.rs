@@ -1,5 +1,5 @@
 //! The stored form of conditions: a JSON object with each kind's `reason`, and `since` in seconds since 1970. A relay
-//! adds the members `number`, `lock` and `target`, and a consumer's instance adds `wiring`.
+//! adds the members `number`, `lock`, `target` and `recurring`, and a consumer's instance adds `wiring`.
 
 use aftercommit_core::BrokerIdentity;
 use aftercommit_core::driver::facts::{Condition, ConditionKind, RelayHeartbeat};
@@ -47,6 +47,9 @@ pub(super) fn encode_relay(heartbeat: &RelayHeartbeat, lock: Option<LockId>) -> 
     let mut all = to_json(&heartbeat.conditions);
     all["number"] = heartbeat.number.into();
     all["lock"] = lock.map(|lock| lock.to_string()).into();
+    if !heartbeat.recurring.is_empty() {
+        all["recurring"] = json!(heartbeat.recurring);
+    }
     if let Some(RelayTarget { broker, topic_prefix, destinations, .. }) = &heartbeat.target {
         all["target"] = json!({
             "broker": broker.kind, "broker_names": broker.names, "topic_prefix": topic_prefix,
@@ -63,6 +66,7 @@ pub(super) fn decode_relay(id: String, text: &str) -> RelayHeartbeat {
     heartbeat.conditions = decode(&all);
     heartbeat.number = all["number"].as_u64().unwrap_or_default();
     heartbeat.target = decode_target(&all["target"]);
+    heartbeat.recurring = serde_json::from_value(all["recurring"].clone()).unwrap_or_default();
     heartbeat
 }
 

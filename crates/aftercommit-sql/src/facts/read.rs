@@ -17,7 +17,7 @@ use crate::control::{ControlTables, decode_activity, decode_instance, decode_pau
 use crate::executor::{Database, Row, list, unless_unavailable};
 use crate::failures::blockage;
 use crate::names::plain_name;
-use crate::{deployments, outbox_backlog};
+use crate::{deployments, outbox_backlog, outbox_recurring};
 
 const CALL: &str = "reading the status";
 
@@ -47,9 +47,11 @@ pub(crate) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
         (Inbox, "{sources}", sources),
         (Inbox, "{losses}", losses),
         (Outbox, "{relays}", relays),
+        // Without the outbox's table, whose lock must not hide them.
+        (Outbox, "{recurring}", outbox_recurring::select(dialect, "0")),
         (Inbox, "{deployments}", deployments::SELECT.to_owned()),
     ];
-    let (now, [instances, pauses, activity, sources, losses, relays, deployed]) =
+    let (now, [instances, pauses, activity, sources, losses, relays, recurring, deployed]) =
         read_each(&*tables.0, queries).await?;
     let mut reports = Reports::new(now);
     reports.instances = decode(instances, decode_instance);
@@ -58,6 +60,7 @@ pub(crate) async fn reports(tables: &ControlTables) -> Result<Reports, StoreErro
     reports.sources = decode(sources, decode_source);
     reports.losses = decode(losses, decode_loss);
     reports.relays = decode(relays, decode_relay);
+    reports.recurring = recurring.map(|rows| rows.iter().filter_map(outbox_recurring::decode).collect());
     reports.deployments = decode(deployed, deployments::decode);
     Ok(reports)
 }

@@ -3,8 +3,8 @@
 //! `message_key` has the ordering key, so that its index serves a search by key. If the message's own key differs, the envelope has it.
 //! A consumer begins the envelope with the fields `key_rule` and `partition`. A row that an operator imported has neither, nor may an old one.
 
-use aftercommit_core::driver::message;
-use aftercommit_core::{HeaderValue, Message};
+use aftercommit_core::driver::{headers, message};
+use aftercommit_core::{HeaderValue, Headers, Message};
 use aftercommit_inbox::driver::failures::{Record, Scope};
 use bytes::Bytes;
 
@@ -38,6 +38,14 @@ fn encode_message(Record { message, ordering_key, .. }: &Record) -> String {
     let mut copy = Message::clone(message);
     copy.native.set(OWN_KEY, message.key.clone().map_or(HeaderValue::Null, HeaderValue::Bytes));
     message::json::encode(&copy)
+}
+
+/// The JSON that an envelope contains if its message has this key, and is ordered by another.
+pub(super) fn own_key_entry(key: &str) -> Option<String> {
+    let mut native = Headers::new();
+    native.set(OWN_KEY, HeaderValue::Bytes(Bytes::copy_from_slice(key.as_bytes())));
+    let list = headers::json::encode(&native).ok()??;
+    Some(list.strip_prefix('[')?.strip_suffix(']')?.to_owned())
 }
 
 /// Returns the message without its body, and whether the envelope is corrupt. The message then has only the ordering key.

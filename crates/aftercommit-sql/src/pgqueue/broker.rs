@@ -22,7 +22,7 @@ use super::owned::OwnedQueue;
 use super::publisher::BatchWriter;
 use super::queue::Queue;
 use super::schema::State;
-use super::{Config, PRODUCT, error, handover, readers, retire, schema, topology};
+use super::{Config, PRODUCT, erase, error, handover, readers, retire, schema, topology};
 use crate::liveness::LockId;
 
 /// A [`Broker`] in PostgreSQL. Clones share their connections.
@@ -193,6 +193,10 @@ impl Broker for PgQueue {
 
     async fn retire(&self, subscription: &Subscription) -> Result<(), BrokerError> {
         self.checked(retire::retire(self.client(), &subscription.source).await)
+    }
+
+    async fn erase(&self, key: &str, is_dry_run: bool) -> Result<Option<u64>, BrokerError> {
+        self.checked(erase::erase(self.client(), key, is_dry_run).await).map(Some)
     }
 
     async fn has_readers(&self, subscription: &Subscription) -> Result<Option<bool>, BrokerError> {

@@ -139,7 +139,8 @@ impl Queue {
             let expects_messages = std::mem::take(&mut state.has_backlog) || is_woken || has_delay_ended;
             let is_due = now >= state.next_poll || !self.subscriber.is_listening();
             if expects_messages || is_due {
-                state.next_poll = self.client.idle_polls.next(self.settings.poll.max(POLL_WHILE_LISTENING));
+                state.next_poll =
+                    self.client.idle_polls.ticks.next(self.settings.poll.max(POLL_WHILE_LISTENING));
             }
             if expects_messages || !is_due {
                 return Ok(expects_messages);

@@ -4,13 +4,13 @@
 use aftercommit_core::{BoxError, EventType, Failure, Message};
 use aftercommit_inbox::driver::LeaseStore;
 use aftercommit_inbox::{
-    AnyResult as _, Consumer, Deduplicator, Handled, InboxStore, Lease, Router, batch_fn, handler_fn, leased,
-    raw_batch_fn, raw_fn, typed, typed_batch_fn, typed_fn, typed_with_fn,
+    AnyResult as _, Consumer, Decision, Deduplicator, Handled, InboxStore, Lease, LeaseRouter, Router,
+    batch_fn, handler_fn, leased, raw_batch_fn, raw_fn, typed, typed_batch_fn, typed_fn, typed_with_fn,
 };
 
 struct Db;
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Serialize, serde::Deserialize)]
 struct Placed;
 
 impl EventType for Placed {
@@ -110,6 +110,47 @@ fn functions_return_any_error<S: LeaseStore<Connection = Db>>(store: fn() -> S) 
         Consumer::new(store(), typed_fn(returns::<(), anyhow::Error>.any_result())),
         Consumer::leased(store(), leased(call)),
     ]
+}
+
+fn closures_capture_and_routers_merge<S: InboxStore<Connection = Db>>(name: String) -> Router<S> {
+    let capturing = Router::new().event(async move |_: &mut Db, _: &Placed| {
+        std::future::ready(()).await;
+        anyhow::ensure!(!name.is_empty());
+        Ok(())
+    });
+    capturing.merge(Router::new().event(returns::<(), BoxError>))
+}
+
+fn lease_functions_take_the_event_and_borrow_the_lease<S: LeaseStore<Connection = Db>>() -> LeaseRouter<S> {
+    async fn call(_: &Placed, _: &Lease) -> anyhow::Result<u32> {
+        Ok(1)
+    }
+    async fn notify(_: Placed, _: Lease, _: &u8) -> anyhow::Result<()> {
+        Ok(())
+    }
+    LeaseRouter::new()
+        .event_with_commit(call, async |_: &mut Db, _: &u32| anyhow::Ok(()))
+        .event_with_commit(call, async |_: &mut Db, _: &u32, _: &Message| anyhow::Ok(()))
+        .event_with_commit(call, async |_: &mut Db, _: &Placed, _: &u32| anyhow::Ok(()))
+        .event_with_commit(call, async |_: &mut Db, _: &Placed, _: &u32, _: &u8| anyhow::Ok(()))
+        .event_with_commit(notify, async |_: &mut Db, _: &Placed| anyhow::Ok(()))
+        .before(returns::<Decision, Failure>)
+        .before(async |_: &mut Db, _: &Placed, _: &Message, _: &u8| anyhow::Ok(Decision::Call))
+        .with_state(1_u8)
+}
+
+async fn append_takes_any_form_without_a_trait(
+    outbox: aftercommit_sql::PgOutbox,
+    db: &mut sqlx::PgConnection,
+    event: aftercommit_outbox::Event,
+) -> anyhow::Result<()> {
+    outbox.append(db, Placed).await?;
+    outbox.append(db, &Placed).await?;
+    outbox.append(db, &event).await?;
+    outbox.append(db, &[event.clone(), event.clone()]).await?;
+    outbox.append(db, vec![event.clone()]).await?;
+    outbox.schedule(db, Placed, std::time::SystemTime::now()).await?;
+    Ok(outbox.append(db, event).await?)
 }
 
 async fn question_mark_converts_both_ways<S: InboxStore<Connection = Db>>(

@@ -12,6 +12,7 @@ mod consumers;
 mod counters;
 mod deduplicator;
 mod deployments;
+mod duplicates;
 mod edits;
 mod event_routing;
 mod functions;

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use aftercommit_core::driver::facts::RelayHeartbeat;
+use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
 use aftercommit_core::{Broker as _, Destination, Fault, Message, StoreError, Subscription};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
@@ -123,6 +123,19 @@ impl OutboxStore for Outbox {
 
     async fn last_relay(&self) -> Result<Option<RelayHeartbeat>, StoreError> {
         Ok(None)
+    }
+
+    async fn recurring(&self) -> Result<Vec<RecurringRecord>, StoreError> {
+        unreachable!("the relay has no recurring events")
+    }
+
+    async fn advance_recurring(
+        &self,
+        _: Option<&RecurringRecord>,
+        _: &RecurringRecord,
+        _: &[Event],
+    ) -> Result<bool, StoreError> {
+        unreachable!("the relay has no recurring events")
     }
 
     async fn now(&self) -> Result<OffsetDateTime, StoreError> {

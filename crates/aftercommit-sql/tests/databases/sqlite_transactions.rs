@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::Fault;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::Session as _;
-use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use sqlx::sqlite::SqlitePoolOptions;
 use tempfile::TempDir;
@@ -90,7 +89,7 @@ async fn schedule_waits_for_another_writer_in_a_deferred_transaction() {
     let (_folder, store) = open(4, MINUTE).await;
     let (outbox, events) = (store.outbox(), [event("reminder")]);
     let (other, mut tx) = (store.begin().await.unwrap(), store.pool().begin().await.unwrap());
-    let mut scheduling = outbox.schedule(&mut tx, &events, SystemTime::UNIX_EPOCH);
+    let mut scheduling = Box::pin(outbox.schedule(&mut tx, &events, SystemTime::UNIX_EPOCH));
     tokio::time::timeout(Duration::from_millis(200), &mut scheduling).await.unwrap_err();
     other.commit().await.unwrap();
     scheduling.await.unwrap();

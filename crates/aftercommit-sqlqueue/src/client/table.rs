@@ -7,6 +7,7 @@
 
 mod claim;
 mod declare;
+mod erase;
 mod inspect;
 mod migrate;
 mod publish;
@@ -15,6 +16,7 @@ mod settle;
 
 pub(crate) use claim::{ClaimRows, ClaimedRow, Renew, ResetClock};
 pub(crate) use declare::Declare;
+pub(crate) use erase::{Erase, count_key};
 pub(crate) use inspect::{QueueStatus, depth, has_other_tables, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::Publish;

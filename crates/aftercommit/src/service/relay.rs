@@ -20,6 +20,9 @@ pub(crate) trait AnyRelay: Any + Send + Sync {
     ) -> BoxFuture<'static, Result<(), RelayError>>;
 
     fn start_on(&self, brokers: &Brokers, prefix: &str) -> BoxFuture<'static, Result<Running, RelayError>>;
+
+    #[cfg(feature = "testing")]
+    fn take_recurring(&mut self) -> Vec<aftercommit_outbox::Recurring>;
 }
 
 impl<S: OutboxStore> AnyRelay for Relay<S> {
@@ -41,6 +44,11 @@ impl<S: OutboxStore> AnyRelay for Relay<S> {
             relay = relay.previous_broker(Arc::clone(previous));
         }
         Box::pin(relay.start(Arc::clone(&brokers.current)))
+    }
+
+    #[cfg(feature = "testing")]
+    fn take_recurring(&mut self) -> Vec<aftercommit_outbox::Recurring> {
+        aftercommit_outbox::driver::recurring::take(self)
     }
 }
 

@@ -26,6 +26,9 @@ pub enum TestError {
         "the service has no consumer {0:?} that subscribes to this message; check its name and subscription"
     )]
     NotSubscribed(String),
+    /// The service declares no recurring event of this name.
+    #[error("the service has no recurring event {0:?}; check its name")]
+    NotRecurring(String),
     /// The type of an event whose body does not match it, and the reason.
     #[error("failed to decode an event of type {0}: {1}")]
     Decode(&'static str, String),

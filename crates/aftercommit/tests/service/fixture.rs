@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit::core::driver::chain;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
-use aftercommit::outbox::{Event, OutboxStore as _};
+use aftercommit::outbox::Event;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::{Destination, Failure, Handled, Handler, Message, Service, Subscription, raw_fn};

@@ -5,7 +5,7 @@ mod cases;
 
 use std::time::Duration;
 
-use aftercommit::outbox::{Event, OutboxStore as _};
+use aftercommit::outbox::Event;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePoolOptions};
 use aftercommit::testing::Outcome::{Applied, Rejected};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use aftercommit::outbox::OutboxStore as _;
+use aftercommit::inbox::dead_letters::{Bulk, Query, StoredFailures};
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox};
 use aftercommit::{
-    Consumer, Event, EventType, Failure, Handled, Lease, LeaseRouter, RetryPolicy, Router, Service,
+    Consumer, Decision, Event, EventType, Failure, Handled, Lease, LeaseRouter, RetryPolicy, Router, Service,
     Subscription, event_batch_fn, leased, typed_batch_fn, typed_fn,
 };
 use serde::{Deserialize, Serialize};
@@ -219,6 +219,69 @@ async fn second_function_for_one_type_is_refused() {
     let router = LeaseRouter::new().event(call_api).event(call_api);
     let error = refusal(&it, |store| Consumer::leased(store, router)).await;
     assert!(error.contains("would replace") && error.contains("its own consumer"), "{error}");
+}
+
+#[tokio::test]
+async fn merged_router_has_the_routes_of_both_and_refuses_a_shared_one() {
+    let it = shop().await;
+    let shipping = || Router::new().event(ship);
+    let error = refusal(&it, |store| Consumer::new(store, shipping().merge(Router::new().event(mail)))).await;
+    assert!(error.contains("would replace"), "{error}");
+
+    let prefix = "paid".to_owned();
+    let pay =
+        async move |db: &mut SqliteConnection, paid: &Paid| note(db, format!("{prefix} {}", paid.0)).await;
+    let router = shipping().merge(Router::new().event(pay).ignore::<Refunded>());
+    while_running(it.service().consumer(orders("shop"), router).relay(), async {
+        append(&it, "a", Placed(1)).await;
+        it.wait_for_rows(EFFECTS, &["shipped 1"]).await;
+        append(&it, "b", Paid(2)).await;
+        append(&it, "c", Refunded(3)).await;
+        append(&it, "d", Noted(4)).await;
+        it.wait_for_rows(APPLIED, &["shop a", "shop b", "shop c"]).await;
+        it.wait_for_rows(STORED, &["shop d dead"]).await;
+        it.wait_for_rows(EFFECTS, &["shipped 1", "paid 2"]).await;
+    })
+    .await;
+}
+
+async fn start(db: &mut SqliteConnection, order: &Placed) -> anyhow::Result<Decision> {
+    note(db, format!("started {}", order.0)).await?;
+    Ok(Decision::Call)
+}
+
+#[tokio::test]
+async fn transaction_before_a_call_needs_exactly_one_route() {
+    let it = shop().await;
+    for (router, expected) in [
+        (LeaseRouter::new().before(start).event(call_api), "has no call to precede"),
+        (LeaseRouter::new().event(call_api).before(start).before(start), "combine the two"),
+    ] {
+        let error = refusal(&it, |store| Consumer::leased(store, router)).await;
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn replay_repeats_the_call_but_not_the_transaction_before_it() {
+    let it = shop().await;
+    let provider = Arc::new(Provider { is_down: true.into(), ..Provider::default() });
+    let router =
+        LeaseRouter::new().event_with_commit(charge, save).before(start).with_state(Arc::clone(&provider));
+    let consumer = |store| Consumer::leased(store, router).without_circuit_breaker();
+    while_running(
+        it.service().consumer_with(with_quick_retries(orders("payments")), consumer).relay(),
+        async {
+            append(&it, "a", Placed(1)).await;
+            it.wait_for_rows(STORED, &["payments a dead"]).await;
+            provider.is_down.store(false, SeqCst);
+            let failures = StoredFailures::new(&it.store).unwrap();
+            failures.run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+            it.wait_for_rows(EFFECTS, &["started 1", "charged 1 as a"]).await;
+        },
+    )
+    .await;
+    assert_eq!(provider.calls.load(SeqCst), 4);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit::outbox::{Event, OutboxStore as _, Relay};
+use aftercommit::outbox::{Event, Relay};
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::SqliteConnection;
 use aftercommit::testing::TestService;

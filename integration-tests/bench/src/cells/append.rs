@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use aftercommit_core::Destination;
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::PgOutbox;
 use futures_util::future::try_join_all;
 use sqlx::pool::PoolConnection;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use aftercommit::Service;
 use aftercommit_core::{Destination, Failure, Message};
 use aftercommit_inbox::{Handled, Handler};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::{PgInbox, PgOutbox};
 use async_trait::async_trait;
 use futures_util::future::{try_join, try_join_all};

@@ -11,6 +11,7 @@ mod rust {
 
 /// If one of these needs a change, that change is an upgrade step in the changelog.
 #[allow(dead_code, unreachable_pub, reason = "each was a program of its own, and nothing calls it")]
+#[allow(unused_imports, reason = "`append` needed the trait `OutboxStore`")]
 #[allow(clippy::empty_enums, reason = "SeaORM's macro generates one")]
 mod released {
     include!(concat!(env!("OUT_DIR"), "/released.rs"));

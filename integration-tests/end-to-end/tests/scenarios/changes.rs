@@ -11,7 +11,7 @@ use aftercommit_end_to_end::products::{self, Product, kafka_operator};
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until, until_eq};
 use aftercommit_inbox::{Consumer, Lease, LeaseRouter, Router};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::{PgInbox, PgOutbox};
 use sqlx::postgres::PgConnection;
 use test_support::logs;

@@ -13,7 +13,7 @@ use aftercommit_core::{BoxError, Destination, Failure, Message, RetryPolicy, Sub
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::{Consumer, Handled, typed_fn};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Row as _};

@@ -6,7 +6,7 @@ use aftercommit_end_to_end::database::{Database, effect};
 use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::until::{TIMEOUT, until};
 use aftercommit_inbox::Router;
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::PgInbox;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

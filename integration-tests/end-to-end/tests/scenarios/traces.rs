@@ -11,7 +11,7 @@ use aftercommit_core::{Broker, Destination, Failure, Message, RetryPolicy, Subsc
 use aftercommit_end_to_end::products::connect_with_defaults;
 use aftercommit_end_to_end::until::{TIMEOUT, until_true};
 use aftercommit_inbox::{Consumer, Handled, InboxStore, Outcome, batch_fn, handler_fn};
-use aftercommit_outbox::{Event, OutboxStore as _, Relay};
+use aftercommit_outbox::{Event, Relay};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use opentelemetry::trace::{SpanKind, Status};
 use sqlx::SqliteConnection;

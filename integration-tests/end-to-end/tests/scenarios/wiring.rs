@@ -11,7 +11,7 @@ use aftercommit_end_to_end::products::Product;
 use aftercommit_end_to_end::unique_suffix;
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq};
 use aftercommit_inbox::{Handled, Router, raw_fn};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 

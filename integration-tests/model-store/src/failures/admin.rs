@@ -31,6 +31,12 @@ fn is_in_scope(query: &Query, row: &FailureRow) -> bool {
         && allows(query.source.as_deref(), Some(&row.source))
 }
 
+fn has_key_or_aggregate(row: &FailureRow, key: &str) -> bool {
+    let (message, _) = super::table::message(row);
+    let aggregate = message.aggregate_id.as_deref().map(str::as_bytes);
+    [row.ordering_key.as_deref(), message.key.as_deref(), aggregate].contains(&Some(key.as_bytes()))
+}
+
 /// In the order of their ids.
 fn matching<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
     let contains = |text: &str, part: &str| text.to_ascii_lowercase().contains(&part.to_ascii_lowercase());
@@ -43,6 +49,7 @@ fn matching<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
             && allows(query.event_type.as_deref(), row.event_type.as_deref())
             && allows(query.message_id.as_deref(), row.message_id.as_ref().map(MessageId::as_str))
             && allows(query.key.as_deref(), row.ordering_key.as_deref())
+            && query.key_or_aggregate.as_deref().is_none_or(|key| has_key_or_aggregate(row, key))
             && query.position.as_ref().is_none_or(|id| id.parse() == Ok(row.id))
             && query.older_than.is_none_or(|age| row.last_failed_at.is_some_and(|at| at < db.ago(age)))
             && query.newer_than.is_none_or(|age| row.last_failed_at >= Some(db.ago(age)))

@@ -7,7 +7,7 @@ use super::{DATABASE_FAULTS, LEASE, Rule, Violation};
 use crate::history::{Call, CallEnd, Event, Exit, Kind, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Mode;
-use crate::scenario::traffic::is_external;
+use crate::scenario::traffic::{is_external, is_prepared};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(65);
 
@@ -42,7 +42,16 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 "a stale holder completed it",
             )
         }
+        Step::Prepared => {
+            let last = steps.last(|step| matches!(step, Step::Prepared | Step::Pruned));
+            Rule::Lease.require(last.is_none_or(|it| it.step == Step::Pruned), "it was prepared twice")
+        }
         Step::Called(Call { may_have_run: Some(may_have_run), .. }) => {
+            let is_verified = event.instance.is_some_and(|it| view.instances[it].settings.is_verified());
+            Rule::Lease.require(
+                is_verified || !is_prepared(number) || steps.has(|step| step == Step::Prepared),
+                "it was called before its preparation had committed",
+            )?;
             Rule::Lease.require(
                 may_have_run || !steps.has(is_leased_call),
                 "may_have_run is false after an earlier call",

@@ -9,7 +9,7 @@ use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::lease::{NoResponse, Unreachable};
 use aftercommit_inbox::lease::CalleeId;
 use aftercommit_inbox::{
-    BatchHandler, Consumer, Handled, Handler, InboxStore as _, Lease, LeaseHandler, sequenced,
+    BatchHandler, Consumer, Decision, Handled, Handler, InboxStore as _, Lease, LeaseHandler, sequenced,
 };
 use aftercommit_model_store::{Connection, ModelStore};
 use async_trait::async_trait;
@@ -21,7 +21,9 @@ use super::recorder::Recorder;
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Mode, Order, RETENTION, Settings};
-use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, USUAL_TYPE, is_external, number_of};
+use crate::scenario::traffic::{
+    Behaviour, NAMED_DELAY, NEW_TYPE, PREPARED, USUAL_TYPE, is_external, is_prepared, number_of,
+};
 
 const MAX_BATCH: usize = 10;
 const CALLEE_BACKOFF: Duration = Duration::from_millis(500);
@@ -412,6 +414,15 @@ impl LeaseHandler<ModelStore> for Billing {
 
     fn callee(&self, message: &Message) -> Option<CalleeId> {
         number_of(message).filter(|number| !is_external(*number)).map(|_| self.callee_id)
+    }
+
+    fn needs_preparation(&self, message: &Message) -> bool {
+        self.callee.is_none() && number_of(message).is_some_and(is_prepared)
+    }
+
+    async fn prepare(&self, db: &mut Connection, message: &Message) -> Result<Decision, Failure> {
+        db.write(format!("{PREPARED}{}", self.identify(message)?.0)).await?;
+        Ok(Decision::Call)
     }
 
     async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ use crate::history::{Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Blocking, SOURCE, Settings, Storage};
-use crate::scenario::traffic::number_of;
+use crate::scenario::traffic::{PREPARED, number_of};
 
 /// The longest delay in the client; the default on RabbitMQ, Kafka and Pulsar.
 pub(crate) const MAX_HELD: Duration = Duration::from_mins(10);
@@ -135,6 +135,9 @@ impl Servers {
         self.database.set_observer(move |client, change| {
             let instance = instances.lock().get(&client).copied();
             let (id, step) = match change {
+                Change::Write { ref value } if let Some(id) = value.strip_prefix(PREPARED) => {
+                    (id.to_owned(), Step::Prepared)
+                }
                 Change::Write { value } => (value, Step::Applied),
                 Change::WriteLost { value, timed_out } => (value, Step::WriteLost { timed_out }),
                 Change::Pruned { id } => (id, Step::Pruned),

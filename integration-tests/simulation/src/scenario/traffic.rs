@@ -200,6 +200,14 @@ fn rare_arrivals(random: &mut Random, end: Duration, faults: &[Scheduled]) -> Ve
     times
 }
 
+/// Starts the value that a transaction before a call writes. The message's number follows.
+pub(crate) const PREPARED: &str = "prepared ";
+
+/// Whether an unverified lease handler has a transaction before its call for this message.
+pub(crate) const fn is_prepared(number: usize) -> bool {
+    number.is_multiple_of(3)
+}
+
 /// Whether a verified consumer's callee makes an external call for this message, which therefore needs a lease.
 pub(crate) const fn is_external(number: usize) -> bool {
     number.is_multiple_of(4)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_conformance::driver::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_core::driver::facts::RecurringRecord;
 use aftercommit_core::{BoxError, StoreError, Subscription};
 use aftercommit_outbox::driver::routes::RouteRecord;
 use aftercommit_outbox::driver::{Backlog, ClaimRequest, Claimed, MoveTarget, Moved, Token, Unsent};
@@ -89,6 +90,8 @@ erase! {
     async fn put_back(token: &Token, events: &[Unsent]) -> Result<usize>;
     async fn prune(age: Duration, limit: usize) -> Result<usize>;
     async fn backlog() -> Result<Backlog>;
+    async fn recurring() -> Result<Vec<RecurringRecord>>;
+    async fn advance_recurring(from: Option<&RecurringRecord>, to: &RecurringRecord, events: &[Event]) -> Result<bool>;
     async fn now() -> Result<OffsetDateTime>;
     async fn route(route: &Subscription) -> Result<Option<RouteRecord>>;
     async fn record_missing(route: &Subscription, since: Option<OffsetDateTime>) -> Result<()>;

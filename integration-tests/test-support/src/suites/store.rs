@@ -101,6 +101,7 @@ erase! {
         -> Result<bool>;
     async fn complete_lease(db: &mut AnySession => typed_connection, key: &LeaseKey)
         -> Result<Result<(), NotHeld>>;
+    async fn mark_prepared(db: &mut AnySession => typed_connection, key: &LeaseKey) -> Result<Result<bool, NotHeld>>;
     async fn complete_leases(db: &mut AnySession => typed_connection, keys: &[&LeaseKey]) -> Result<bool>;
     async fn look_up(session: &mut AnySession => typed_session, request: &LookupRequest<'_>) -> Result<Lookup>;
     async fn record_call(

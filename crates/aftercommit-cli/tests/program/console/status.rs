@@ -98,3 +98,19 @@ fn on_postgres_all_agree() {
 
 #[cfg(feature = "mysql")]
 crate::mysql::on_both_servers!(all_agree: |url| super::all_agree(Some(url.to_owned())),);
+
+#[test]
+fn overview_shows_a_recurring_event_and_reports_it_when_overdue() {
+    let job = ledger(None, "database");
+    job.run_on_database("migrate").expect(0);
+    job.rows(
+        "INSERT INTO outbox_recurring (name, definition, next_at, last_at) \
+         VALUES ('nightly', '0 3 * * * in <UTC>', '2020-01-02T03:00:00.000Z', '2020-01-01T03:00:00.000Z')",
+    );
+    let page = Console::of(&job).shows("overview", "the recurring event nightly is overdue");
+    let section = page.split_once(">Recurring events<").unwrap().1;
+    for text in ["Overdue", "2020-01-01 03:00:00 UTC", "2020-01-02 03:00:00 UTC", "0 3 * * * in "] {
+        assert!(section.contains(text), "{text}: {section}");
+    }
+    assert!(!page.contains("<UTC>"), "{page}");
+}

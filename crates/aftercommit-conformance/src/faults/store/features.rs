@@ -42,6 +42,14 @@ impl<S: LeaseStore> LeaseStore for FaultyStore<S> {
         self.available()?.release_lease(&mut session.inner, key, after).await
     }
 
+    async fn mark_prepared(
+        &self,
+        db: &mut S::Connection,
+        key: &LeaseKey,
+    ) -> Result<Result<bool, NotHeld>, StoreError> {
+        self.inner.mark_prepared(db, key).await
+    }
+
     async fn complete_lease(
         &self,
         db: &mut S::Connection,

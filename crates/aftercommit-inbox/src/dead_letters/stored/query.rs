@@ -42,6 +42,8 @@ pub struct Query {
     pub key: Option<Vec<u8>>,
     /// Selects this aggregate. No index has it.
     pub aggregate_id: Option<String>,
+    /// Selects the messages that have this as their ordering key, their own key or their aggregate id.
+    pub key_or_aggregate: Option<String>,
     /// Selects this correlation id. No index has it.
     pub correlation_id: Option<String>,
     /// Reverses a [list](super::StoredFailures::list). A run or an export keeps the order of arrival.
@@ -80,6 +82,7 @@ impl Query {
             span: None,
             rows: None,
             aggregate_id: None,
+            key_or_aggregate: None,
             correlation_id: None,
             newest_first: false,
             key,

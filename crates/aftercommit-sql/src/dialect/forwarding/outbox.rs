@@ -10,12 +10,45 @@ macro_rules! impl_outbox_store {
             use std::time::SystemTime;
 
             use aftercommit_core::Subscription;
-            use aftercommit_core::driver::facts::RelayHeartbeat;
+            use aftercommit_core::driver::facts::{RecurringRecord, RelayHeartbeat};
             use aftercommit_core::handling::is_rebuilding;
             use aftercommit_outbox::driver::Backlog;
             use aftercommit_outbox::driver::routes::{RecordedConsumer, RouteRecord};
             use aftercommit_outbox::{Cancellation, Event};
-            use $crate::{facts, outbox_backlog, outbox_routes, recorded_consumers, repeated, scheduler};
+            use $crate::repeated::{self, Target};
+            use $crate::{duplicate, facts, outbox_backlog, outbox_recurring, outbox_routes, recorded_consumers, scheduler};
+
+            impl $outbox {
+                async fn append_run(
+                    &self,
+                    db: &mut <Self as OutboxStore>::Connection,
+                    events: &[Event],
+                ) -> Result<(), StoreError> {
+                    let Err(error) = self.append_events(db, events).await else { return Ok(()) };
+                    Err(duplicate::explain(error, &self.inbox, Target::Events, events).await)
+                }
+
+                async fn schedule_run(
+                    &self,
+                    db: &mut <Self as OutboxStore>::Connection,
+                    events: &[Event],
+                    not_before: SystemTime,
+                ) -> Result<(), StoreError> {
+                    let mut events = Cow::Borrowed(events);
+                    loop {
+                        let id = match self.schedule_events(db, &events, not_before).await {
+                            Ok(Some(id)) => id,
+                            Ok(None) => return Ok(()),
+                            Err(error) => return Err(duplicate::explain(error, &self.inbox, Target::Scheduled, &events).await),
+                        };
+                        // It was scheduled earlier, and became due. Appending it only compares the two.
+                        let event = scheduler::take_used(events.to_mut(), &id)?;
+                        if !event.is_skipped_if_exists() {
+                            self.append_run(db, &event).await?;
+                        }
+                    }
+                }
+            }
 
             #[async_trait]
             impl OutboxStore for $outbox {
@@ -30,7 +63,10 @@ macro_rules! impl_outbox_store {
                         return Ok(());
                     }
                     events.iter().for_each(Event::warn_if_keyless);
-                    self.append_events(db, events).await.map_err(repeated::explain)
+                    for run in repeated::runs(events) {
+                        self.append_run(db, run).await?;
+                    }
+                    Ok(())
                 }
 
                 async fn schedule(
@@ -42,14 +78,10 @@ macro_rules! impl_outbox_store {
                     if is_rebuilding() {
                         return Ok(());
                     }
-                    let mut events = Cow::Borrowed(events);
-                    loop {
-                        let used = self.schedule_events(db, &events, not_before).await.map_err(repeated::explain)?;
-                        let Some(id) = used else { return Ok(()) };
-                        // An earlier run of the handler has scheduled it, and it became due. Appending it only compares the two.
-                        let event = scheduler::take_used(events.to_mut(), &id)?;
-                        self.append_events(db, &event).await.map_err(repeated::explain)?;
+                    for run in repeated::runs(events) {
+                        self.schedule_run(db, run, not_before).await?;
                     }
+                    Ok(())
                 }
 
                 async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError> {
@@ -89,6 +121,19 @@ macro_rules! impl_outbox_store {
 
                 async fn recorded_consumers(&self) -> Result<Vec<RecordedConsumer>, StoreError> {
                     recorded_consumers::read(&self.inbox).await
+                }
+
+                async fn recurring(&self) -> Result<Vec<RecurringRecord>, StoreError> {
+                    outbox_recurring::read(&self.inbox).await
+                }
+
+                async fn advance_recurring(
+                    &self,
+                    from: Option<&RecurringRecord>,
+                    to: &RecurringRecord,
+                    events: &[Event],
+                ) -> Result<bool, StoreError> {
+                    outbox_recurring::advance(&self.inbox, from, to, events).await
                 }
 
                 async fn now(&self) -> Result<OffsetDateTime, StoreError> {
@@ -146,8 +191,8 @@ macro_rules! impl_outbox_admin {
     ($outbox:ty) => {
         const _: () = {
             use aftercommit_core::Message;
-            use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter};
-            use $crate::outbox_admin::{self, Action, scheduled};
+            use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter, SearchPart};
+            use $crate::outbox_admin::{self, Action, erasure, scheduled};
 
             #[async_trait::async_trait]
             impl aftercommit_outbox::OutboxAdmin for $outbox {
@@ -210,6 +255,18 @@ macro_rules! impl_outbox_admin {
 
                 async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
                     outbox_admin::stats(self.database(), filter).await
+                }
+
+                async fn search(&self, key: &str, after: &str) -> Result<SearchPart, StoreError> {
+                    erasure::search(self.database(), key, after).await
+                }
+
+                async fn erase(&self, ids: &[String]) -> Result<u64, StoreError> {
+                    erasure::delete(self.database(), ids).await
+                }
+
+                async fn forget_recurring(&self, name: &str) -> Result<bool, StoreError> {
+                    $crate::outbox_recurring::forget(self.database(), name).await
                 }
             }
         };

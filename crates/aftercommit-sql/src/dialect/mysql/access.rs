@@ -148,6 +148,7 @@ fn statement(table: &str, privilege: &str) -> String {
         "{events}" | "{scheduled}" => "event_id",
         "{audit}" => "note",
         "{relays}" => "instance",
+        "{recurring}" => "name",
         _ => "consumer_name",
     };
     match privilege {

@@ -114,6 +114,17 @@ impl_lease_store!(
             update(session, "releasing a lease", key, &set).await
         }
 
+        async fn mark_prepared(
+            &self,
+            db: &mut MySqlConnection,
+            key: &LeaseKey,
+        ) -> Result<Result<bool, NotHeld>, StoreError> {
+            let sql = self.0.tables.fill(&crate::lease::mark_prepared(&DIALECT, key));
+            let rows = fetch(db, sql).await.and_then(decode);
+            let rows = rows.map_err(|source| fault::error("marking a message as prepared", source))?;
+            Ok(crate::lease::was_unprepared(&rows, key))
+        }
+
         /// The locking read returns the current holder, whatever the transaction's snapshot has. A first attempt's row is deleted, because it
         /// holds nothing that the inbox record does not.
         async fn complete_lease(

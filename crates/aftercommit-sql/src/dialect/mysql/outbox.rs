@@ -24,6 +24,7 @@ use super::inbox::MySqlInbox;
 use super::options::MySqlOutboxOptions;
 use super::syntax::{DIALECT, NO_OP, NOW, text};
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::dialect::forwarding::producer::impl_producer;
 use crate::executor::{Database, Durability, Executor as _, OutboxExecutor, list, or_null};
 use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
@@ -45,7 +46,7 @@ const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
-/// use aftercommit_outbox::{Event, OutboxStore};
+/// use aftercommit_outbox::Event;
 /// use aftercommit_sql::MySqlOutbox;
 ///
 /// # async fn example() -> Result<(), BoxError> {
@@ -57,7 +58,7 @@ const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (
 ///
 /// let mut tx = outbox.pool().begin().await?;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
-/// outbox.append(&mut tx, &[event]).await?;
+/// outbox.append(&mut tx, event).await?;
 /// tx.commit().await?;
 /// # Ok(()) }
 /// ```
@@ -257,6 +258,7 @@ impl OutboxExecutor for MySqlOutbox {
     }
 }
 
+impl_producer!(MySqlOutbox, MySqlConnection);
 impl_outbox_admin!(MySqlOutbox);
 impl_handles!(MySqlInbox, MySqlOutbox);
 

@@ -8,6 +8,7 @@ pub(super) const DIALECT: Dialect = Dialect {
     text,
     character: "char",
     bytes: |bytes| format!("x'{}'", hex::encode(bytes)),
+    as_json: "",
     // The Thai character set has one byte per character and no case beyond ASCII, so the other bytes stay unchanged.
     contains: |column, text| {
         format!("instr(CAST(lower(CONVERT(CAST({column} AS BINARY) USING tis620)) AS BINARY), {text}) > 0")

@@ -89,6 +89,20 @@ impl_lease_store!(
             Ok(!standalone::script(session, "releasing a lease", &sql).await?.is_empty())
         }
 
+        async fn mark_prepared(
+            &self,
+            db: &mut PgConnection,
+            key: &LeaseKey,
+        ) -> Result<Result<bool, NotHeld>, StoreError> {
+            const CALL: &str = "marking a message as prepared";
+            let sql =
+                self.installation_on(db).await?.tables.fill(&crate::lease::mark_prepared(&DIALECT, key));
+            let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(db).await;
+            let rows =
+                standalone::decode_rows(CALL, rows.map_err(|source| fault::statement_error(CALL, source))?)?;
+            Ok(crate::lease::was_unprepared(&rows, key))
+        }
+
         async fn complete_lease(
             &self,
             db: &mut PgConnection,

@@ -29,6 +29,7 @@ use super::inbox::PgInbox;
 use super::options::PgOutboxOptions;
 use super::{fault, standalone};
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::dialect::forwarding::producer::impl_producer;
 use crate::executor::{Database, OutboxExecutor, Row, Value, bind};
 use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
@@ -46,7 +47,7 @@ use replication::UnconfirmedCommits;
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
-/// use aftercommit_outbox::{Event, OutboxStore};
+/// use aftercommit_outbox::Event;
 /// use aftercommit_sql::PgOutbox;
 ///
 /// # async fn example() -> Result<(), BoxError> {
@@ -58,7 +59,7 @@ use replication::UnconfirmedCommits;
 ///
 /// let mut tx = outbox.pool().begin().await?;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
-/// outbox.append(&mut tx, &[event]).await?;
+/// outbox.append(&mut tx, event).await?;
 /// tx.commit().await?;
 /// outbox.wake_relays();
 /// # Ok(()) }
@@ -315,5 +316,6 @@ impl OutboxExecutor for PgOutbox {
     }
 }
 
+impl_producer!(PgOutbox, PgConnection);
 impl_outbox_admin!(PgOutbox);
 impl_handles!(PgInbox, PgOutbox);

@@ -9,6 +9,7 @@ pub(super) const DIALECT: Dialect = Dialect {
     text: |text| Literal::text(text).into_sql(),
     character: "chr",
     bytes: |bytes| format!("decode('{}', 'hex')", hex::encode(bytes)),
+    as_json: "::json",
     contains: |column, text| format!("strpos(lower({column} COLLATE \"C\"), {text}) > 0"),
     any_of: Some(|query| format!("= ANY (ARRAY({query}))")),
     least: "least",

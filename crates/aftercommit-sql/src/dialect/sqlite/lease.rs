@@ -58,6 +58,20 @@ impl_lease_store!(
             Ok(!standalone::run(session, "releasing a lease", query).await?.is_empty())
         }
 
+        async fn mark_prepared(
+            &self,
+            db: &mut SqliteConnection,
+            key: &LeaseKey,
+        ) -> Result<Result<bool, NotHeld>, StoreError> {
+            let sql = self.0.tables.fill(&crate::lease::mark_prepared(&super::syntax::DIALECT, key));
+            let rows = sqlx::raw_sql(sqlx::AssertSqlSafe(sql))
+                .fetch_all(db)
+                .await
+                .and_then(crate::executor::Row::decode_all);
+            let rows = rows.map_err(|source| self.error("marking a message as prepared", source))?;
+            Ok(crate::lease::was_unprepared(&rows, key))
+        }
+
         async fn complete_lease(
             &self,
             db: &mut SqliteConnection,

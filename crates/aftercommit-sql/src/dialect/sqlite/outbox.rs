@@ -26,6 +26,7 @@ use super::options::SqliteOutboxOptions;
 use super::standalone;
 use super::transaction::SqliteWriteTransaction;
 use crate::dialect::forwarding::outbox::{impl_handles, impl_outbox_admin, impl_outbox_store};
+use crate::dialect::forwarding::producer::impl_producer;
 use crate::executor::{Database, Durability, OutboxExecutor};
 use crate::outbox_claim::{self, ClaimState};
 use crate::outbox_poll;
@@ -40,7 +41,7 @@ use statements::Statements;
 ///
 /// ```no_run
 /// use aftercommit_core::{BoxError, Destination, Message};
-/// use aftercommit_outbox::{Event, OutboxStore};
+/// use aftercommit_outbox::Event;
 /// use aftercommit_sql::{SqliteOutbox, SqliteOutboxOptions};
 ///
 /// # async fn example() -> Result<(), BoxError> {
@@ -52,7 +53,7 @@ use statements::Statements;
 ///
 /// let mut tx = outbox.begin().await?;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
-/// outbox.append(&mut tx, &[event]).await?;
+/// outbox.append(&mut tx, event).await?;
 /// tx.commit().await?;
 /// # Ok(()) }
 /// ```
@@ -230,5 +231,6 @@ impl OutboxExecutor for SqliteOutbox {
     }
 }
 
+impl_producer!(SqliteOutbox, SqliteConnection);
 impl_outbox_admin!(SqliteOutbox);
 impl_handles!(SqliteInbox, SqliteOutbox);

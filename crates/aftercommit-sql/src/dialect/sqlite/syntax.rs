@@ -8,6 +8,7 @@ pub(super) const DIALECT: Dialect = Dialect {
     text: |text| format!("CAST(x'{}' AS TEXT)", hex::encode(text)),
     character: "char",
     bytes: |bytes| format!("x'{}'", hex::encode(bytes)),
+    as_json: "",
     contains: |column, text| format!("instr(lower({column}), {text}) > 0"),
     any_of: Some(|query| format!("IN ({query})")),
     least: "min",

@@ -4,6 +4,7 @@ use aftercommit_inbox::dead_letters::{Query, State};
 use aftercommit_inbox::driver::dead_letters::Span;
 
 use crate::executor::{Database, Dialect, list};
+use crate::failures::envelope;
 
 /// The time by which lists are sorted, as the indexes have it.
 pub(super) const fn time(dialect: &Dialect) -> &'static str {
@@ -24,8 +25,20 @@ fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> Option<String
 
 /// Tests a field without parsing the envelope, which may be corrupt. No text in it can pass for the field, because its quotes are escaped.
 fn in_envelope(dialect: &Dialect, field: &str, value: Option<&str>) -> Option<String> {
-    let member = (dialect.text)(&format!("\"{field}\":{}", serde_json::Value::from(value?)));
-    Some(format!("replace({0}, (SELECT {member}), '') <> {0}", dialect.to_text("envelope")))
+    Some(envelope_contains(dialect, &format!("\"{field}\":{}", serde_json::Value::from(value?))))
+}
+
+fn envelope_contains(dialect: &Dialect, json: &str) -> String {
+    format!("replace({0}, (SELECT {1}), '') <> {0}", dialect.to_text("envelope"), (dialect.text)(json))
+}
+
+fn has_key_or_aggregate(dialect: &Dialect, key: &str) -> String {
+    let tests = [
+        Some(format!("message_key = {}", (dialect.bytes)(key.as_bytes()))),
+        in_envelope(dialect, "aggregate_id", Some(key)),
+        envelope::own_key_entry(key).map(|entry| envelope_contains(dialect, &entry)),
+    ];
+    format!("({})", Vec::from_iter(tests.into_iter().flatten()).join(" OR "))
 }
 
 /// Every condition of a query, in the form that the partial indexes need.
@@ -87,6 +100,7 @@ pub(super) fn within_group(db: &dyn Database, query: &Query) -> String {
         query.key.as_ref().map(|key| format!("message_key = {}", (db.dialect().bytes)(key))),
         equals(dialect, "coalesce(cause, '')", query.cause.as_deref()),
         in_envelope(dialect, "aggregate_id", query.aggregate_id.as_deref()),
+        query.key_or_aggregate.as_deref().map(|key| has_key_or_aggregate(dialect, key)),
         in_envelope(dialect, "correlation_id", query.correlation_id.as_deref()),
         query.older_than.map(|age| format!("{time} < {}", dialect.clock.ago(age))),
         query.newer_than.map(|age| format!("{time} >= {}", dialect.clock.ago(age))),

@@ -5,7 +5,7 @@ use aftercommit_core::{Destination, Message, MessageId};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::admin::InboxFilter;
 use aftercommit_inbox::driver::{InboxAdmin as _, Session as _};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
 

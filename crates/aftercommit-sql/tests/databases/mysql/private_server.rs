@@ -9,7 +9,7 @@ use aftercommit_core::{Destination, Fault, Message, MessageId};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::driver::Session as _;
 use aftercommit_inbox::driver::failures::{Record, Scope};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
 use test_servers::services::mysql::{Flavor, Node, NodeOptions};

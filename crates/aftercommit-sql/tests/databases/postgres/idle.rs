@@ -50,6 +50,26 @@ pub(super) async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUs
     server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable)
 }
 
+/// Returns the statements of the minute after the warm-up.
+async fn count_and_stop(
+    count: &AtomicUsize,
+    warm_up: Duration,
+    consumers: Vec<Running>,
+    relay: Option<aftercommit_outbox::Running>,
+) -> usize {
+    let running = consumers.into_iter().reduce(Running::join).unwrap();
+    sleep(warm_up).await;
+    count.store(0, SeqCst);
+    sleep(Duration::from_mins(1)).await;
+    let statements = count.load(SeqCst);
+    assert_eq!(running.health().not_ready(), []);
+    stop(running).await;
+    if let Some(relay) = relay {
+        relay.until(async {}).await.unwrap();
+    }
+    statements
+}
+
 async fn statements_per_minute(consumers: usize, sources: usize, has_relay: bool) -> usize {
     let (sandbox, broker, count) = (shared_sandbox().await, crate::sandbox::broker(), Arc::default());
     let server = counting_proxy(sandbox.server(), Arc::clone(&count)).await;
@@ -66,18 +86,9 @@ async fn statements_per_minute(consumers: usize, sources: usize, has_relay: bool
             Consumer::new(store.clone(), Recorder::default()).circuit_breaker().retention(Retention::days(7));
         running.push(consumer.start_all(Arc::clone(&broker), subscriptions).await.unwrap());
     }
-    let running = running.into_iter().reduce(Running::join).unwrap();
     let relay = if has_relay { Some(Relay::new(store.outbox()).start(broker).await.unwrap()) } else { None };
     // Excludes the background tasks' startup checks.
-    sleep(Duration::from_secs(2)).await;
-    count.store(0, SeqCst);
-    sleep(Duration::from_mins(1)).await;
-    let statements = count.load(SeqCst);
-    assert_eq!(running.health().not_ready(), []);
-    stop(running).await;
-    if let Some(relay) = relay {
-        relay.until(async {}).await.unwrap();
-    }
+    let statements = count_and_stop(&count, Duration::from_secs(2), running, relay).await;
     sandbox.tear_down().await.unwrap();
     statements
 }
@@ -125,17 +136,10 @@ async fn idle_process_with_postgres_as_its_broker_sends_at_most_600_statements_a
         let consumer = Consumer::new(store.clone(), Recorder::default()).circuit_breaker();
         running.push(consumer.start_all(Arc::clone(&broker), vec![subscription]).await.unwrap());
     }
-    let running = running.into_iter().reduce(Running::join).unwrap();
     let relay = Relay::new(store.outbox()).start(broker).await.unwrap();
     // A new instance reports its progress more often.
-    sleep(Duration::from_secs(50)).await;
-    count.store(0, SeqCst);
-    sleep(Duration::from_mins(1)).await;
-    let statements = count.load(SeqCst);
+    let statements = count_and_stop(&count, Duration::from_secs(50), running, Some(relay)).await;
     println!("{statements} statements");
     assert!((240..=600).contains(&statements), "{statements}");
-    assert_eq!(running.health().not_ready(), []);
-    stop(running).await;
-    relay.until(async {}).await.unwrap();
     sandbox.tear_down().await.unwrap();
 }

@@ -3,7 +3,7 @@
 use aftercommit_conformance::driver::store::StoreSandbox;
 use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Event, OutboxStore};
+use aftercommit_outbox::Event;
 use aftercommit_sql::PgInboxOptions;
 use sqlx::ConnectOptions as _;
 

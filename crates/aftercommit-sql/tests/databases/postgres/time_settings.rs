@@ -11,7 +11,7 @@ use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::driver::lease::Acquisition;
 use aftercommit_inbox::driver::{LeaseStore as _, Session as _};
 use aftercommit_inbox::{InboxStore as _, SequenceStore as _};
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use aftercommit_sql::driver::postgres_server;
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::{PgConnection, PgPoolOptions};

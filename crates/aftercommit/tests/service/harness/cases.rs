@@ -1,7 +1,7 @@
 //! The tests of `TestService` that run on every database. The integration tests include this file too.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use aftercommit::FailureClass::{Poison, Transient};
@@ -13,8 +13,8 @@ use aftercommit::outbox::{Event, OutboxAdmin, OutboxStore};
 use aftercommit::testing::Outcome::{Applied, DeadLetter, Duplicate, Early, Rejected, Retry, Waiting};
 use aftercommit::testing::TestService;
 use aftercommit::{
-    Consumer, Failure, Handled, Handler, Message, RetryPolicy, SequenceStore, Service, Subscription,
-    batch_fn, sequenced,
+    Consumer, Decision, Failure, Handled, Handler, Lease, LeaseRouter, Message, Recurring, RetryPolicy,
+    SequenceStore, Service, Subscription, batch_fn, sequenced,
 };
 use serde::{Deserialize, Serialize};
 use test_support::lease::on_lease;
@@ -191,11 +191,94 @@ pub(crate) async fn early_events_follow_their_predecessor(store: impl Store) -> 
     Ok(())
 }
 
+pub(crate) async fn failed_occurrence_blocks_no_later_one(store: impl Store) -> Checked {
+    // Each January's fails.
+    let order = |month: u8| if month == 1 { 13 } else { u32::from(month) };
+    let half_yearly =
+        Recurring::new("job", "0 0 1 1,7 *", "Asia/Tokyo", move |at| Placed(order(at.month().into())))?;
+    let billing = orders("billing").with_retry(RetryPolicy::new([])?);
+    let test = TestService::start(
+        Service::new(store, "unused").consumer(billing, Bill::default()).recurring(half_yearly),
+    )
+    .await?;
+    let mut times = vec![SystemTime::now()];
+    for _ in 0..4 {
+        times.push(test.advance_to("job").await?);
+    }
+    assert!(times.is_sorted_by(|earlier, later| earlier < later), "{times:?}");
+    let outcomes = test.outcomes("billing");
+    let dead_letter = DeadLetter(Transient, "declined".into());
+    assert!(outcomes[..2].contains(&Applied) && outcomes[..2].contains(&dead_letter), "{outcomes:?}");
+    assert_eq!(outcomes[..2], outcomes[2..]);
+    assert!(test.advance_to("other").await.is_err());
+    Ok(())
+}
+
+/// A lease route whose steps append events. Order 0 is skipped, and the first try of each step fails for order 13.
+#[derive(Clone)]
+struct Payout<S> {
+    store: S,
+    steps: Arc<Mutex<Vec<String>>>,
+}
+
+impl<S: Store> Payout<S> {
+    fn step(&self, name: &str, order: &Placed) -> Result<(), Failure> {
+        let step = format!("{name} {}", order.0);
+        let mut steps = self.steps.lock().unwrap();
+        let fails = order.0 == 13 && !steps.contains(&step);
+        steps.push(step);
+        if fails { Err(Failure::transient(name.to_owned())) } else { Ok(()) }
+    }
+
+    async fn start(db: &mut S::Connection, order: &Placed, payout: &Self) -> Result<Decision, Failure> {
+        payout.store.outbox().append(db, &Event::of(&Shipped(order.0))?).await?;
+        payout.step("start", order)?;
+        Ok(if order.0 == 0 { Decision::Skip } else { Decision::Call })
+    }
+
+    async fn call(order: &Placed, _: &Lease, payout: &Self) -> Result<u32, Failure> {
+        payout.step("call", order).map(|()| 100)
+    }
+
+    async fn finish(db: &mut S::Connection, order: &Placed, fee: &u32, payout: &Self) -> Result<(), Failure> {
+        Ok(payout.store.outbox().append(db, &Event::of(&Shipped(order.0 + fee))?).await?)
+    }
+}
+
+pub(crate) async fn transaction_before_a_call_commits_once_or_skips_it<S: Store>(store: S) -> Checked {
+    let payout = Payout { store: store.clone(), steps: Arc::default() };
+    let service = || {
+        let router =
+            LeaseRouter::new().event_with_commit(Payout::call, Payout::finish).before(Payout::<S>::start);
+        Service::new(store.clone(), "unused").consumer(orders("payouts"), router.with_state(payout.clone()))
+    };
+    let test = TestService::start(service()).await?;
+    let skipped = Event::of(&Placed(0))?;
+    assert_eq!(test.deliver_to("payouts", &skipped).await?, Rejected);
+    assert_eq!(test.deliver_to("payouts", &skipped).await?, Duplicate);
+    assert_eq!(test.deliver_to("payouts", &Placed(1)).await?, Applied);
+    assert_eq!(test.deliver_to("payouts", &Placed(13)).await?, Retry(Transient, "start".into()));
+    assert_eq!(test.appended::<Shipped>().await?, [0, 1, 101].map(Shipped));
+
+    test.make_retries_due().await?;
+    assert_eq!(test.outcomes("payouts").last(), Some(&Retry(Transient, "call".into())));
+    assert_eq!(test.appended::<Shipped>().await?, [0, 1, 101, 13].map(Shipped));
+    test.shut_down().await?;
+
+    let test = TestService::start(service()).await?;
+    test.make_retries_due().await?;
+    assert_eq!(test.appended::<Shipped>().await?, [0, 1, 101, 13, 113].map(Shipped));
+    let expected = ["start 0", "start 1", "call 1", "start 13", "start 13", "call 13", "call 13"];
+    assert_eq!(*payout.steps.lock().unwrap(), expected);
+    Ok(())
+}
+
 /// Declares a test for each case, which it passes to `$run`.
 macro_rules! cases {
     ($run:expr) => {
         cases!($run; events_reach_the_services_own_consumers, retries_run_only_on_request_until_exhausted,
-            key_waits_behind_its_retry_or_dead_letter, early_events_follow_their_predecessor);
+            key_waits_behind_its_retry_or_dead_letter, early_events_follow_their_predecessor,
+            failed_occurrence_blocks_no_later_one, transaction_before_a_call_commits_once_or_skips_it);
     };
     ($run:expr; $($case:ident),*) => {$(
         #[tokio::test]

@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use aftercommit_core::{Failure, Message, Subscription};
 use aftercommit_inbox::{ConsumerError, Handled, Handler, typed};
-use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{PgInbox, PgOutbox};
 use sqlx::postgres::PgConnection;
 

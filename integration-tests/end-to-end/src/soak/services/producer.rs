@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use aftercommit_core::BoxError;
-use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::PgOutbox;
 use futures_util::future::BoxFuture;
 use sqlx::postgres::{PgConnection, PgPool};

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message};
 use aftercommit_end_to_end::database::Database;
 use aftercommit_end_to_end::queue::Queue;
-use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_outbox::Event;
 use futures_util::future::join_all;
 
 use super::fixture::{database, received, tear_down, test_relay};

@@ -8,7 +8,6 @@ use aftercommit_end_to_end::node;
 use aftercommit_end_to_end::queue::Queue;
 use aftercommit_end_to_end::until::{TIMEOUT, until_eq, until_true};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
-use aftercommit_outbox::OutboxStore as _;
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 

@@ -15,7 +15,6 @@ use super::super::fault;
 use super::super::installation::Installation;
 use super::PgOutbox;
 use crate::encode::{encode_headers, encode_not_before};
-use crate::repeated::may_be_repeated;
 use crate::row::not_in_transaction;
 use crate::scheduler::missed;
 
@@ -27,8 +26,7 @@ impl PgOutbox {
     ) -> Result<(), StoreError> {
         record_append();
         let installed = self.inbox.installation_on(db).await?;
-        let outbox = &installed.outbox;
-        let sql = if may_be_repeated(events) { &outbox.append_repeated } else { &outbox.append };
+        let sql = installed.outbox.append.of(events);
         let insert = self.insert(db, sql.clone(), events)?;
         execute(db, "appending events", insert).await.map(drop)
     }
@@ -41,8 +39,7 @@ impl PgOutbox {
     ) -> Result<Option<String>, StoreError> {
         const CALL: &str = "scheduling events";
         let installed = self.inbox.installation_on(db).await?;
-        let outbox = &installed.outbox;
-        let sql = if may_be_repeated(events) { &outbox.schedule_repeated } else { &outbox.schedule };
+        let sql = installed.outbox.schedule.of(events);
         let insert = self.insert(db, sql.clone(), events)?.bind(encode_not_before(events, not_before)?);
         let ids: Vec<_> = events.iter().map(|event| event.id().as_str()).collect();
         if let Some(used) = find(db, CALL, &installed, &ids).await? {

@@ -9,7 +9,7 @@ use super::super::statements::{applies, timeouts};
 use super::claim_sql;
 use crate::names::{Tables, shared_sql};
 use crate::outbox_sql::{Backend, OutboxSql};
-use crate::repeated::{self, Target};
+use crate::repeated::{Target, Variants};
 
 pub(in super::super) struct Statements {
     /// For completing and pruning, which are repeated if a crash or failover undoes them.
@@ -18,11 +18,8 @@ pub(in super::super) struct Statements {
     pub(super) begin_durable: SqlStr,
     /// The first key of the advisory locks that limit the commits waiting for a standby.
     pub(super) waiter_key: String,
-    pub(super) append: SqlStr,
-    pub(super) schedule: SqlStr,
-    /// `append` and `schedule` for events that [may be repeated](repeated).
-    pub(super) append_repeated: SqlStr,
-    pub(super) schedule_repeated: SqlStr,
+    pub(super) append: Variants<SqlStr>,
+    pub(super) schedule: Variants<SqlStr>,
     pub(super) cancel: SqlStr,
     pub(super) find: SqlStr,
     pub(super) scheduler_lock: String,
@@ -107,8 +104,6 @@ impl Statements {
         };
         let append = insert("{events}", "sequence", "sequence");
         let schedule = insert("{scheduled}", "not_before", "$15::text::timestamptz");
-        let if_appended = repeated::clause(Backend::Postgres, Target::Events, "{events}");
-        let if_scheduled = repeated::clause(Backend::Postgres, Target::Scheduled, "{scheduled}");
         let lock_key = |table| {
             format!("hashtextextended({}, 0)", Literal::text(&format!("aftercommit {table}")).into_sql())
         };
@@ -116,10 +111,12 @@ impl Statements {
             begin_unsynced: begin(options, &[("synchronous_commit", "off")], "false"),
             begin_durable: begin(options, &[], HAS_STANDBYS),
             waiter_key: format!("({})::regclass", Literal::text(&tables.events).into_sql()),
-            append: sql(&append),
-            schedule: sql(&schedule),
-            append_repeated: sql(&format!("{append}{if_appended}")),
-            schedule_repeated: sql(&format!("{schedule}{if_scheduled}")),
+            append: Variants::new(Backend::Postgres, Target::Events, "{events}", |clause| {
+                sql(&format!("{append}{clause}"))
+            }),
+            schedule: Variants::new(Backend::Postgres, Target::Scheduled, "{scheduled}", |clause| {
+                sql(&format!("{schedule}{clause}"))
+            }),
             cancel: shared_sql(OutboxSql::for_tables(Backend::Postgres, tables).cancel),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ANY ($1::text[])"),
             scheduler_lock: format!("(SELECT pg_try_advisory_xact_lock({}))", lock_key(&tables.scheduled)),
