@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, EventType, Handled, Service, Subscription, event_batch_fn};
+use aftercommit::{Consumer, EventType, Handled, Service, Subscription, event_batch_fn, event_type};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -24,11 +24,7 @@ struct Args {
 struct OrderPlaced {
     order_id: String,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders", type: "order.placed");
 
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);

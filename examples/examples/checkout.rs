@@ -1,12 +1,11 @@
-//! A process that spans several messages. An order is confirmed if it is placed and paid in time, and expires otherwise.
-//! Each handler commits the order's state, its events and its timeout together.
+//! A process that spans several messages. An order that is placed and paid in time is paid out to its seller. Otherwise it
+//! expires, and its payment is refunded. Each handler commits the order's state, its events and its timeout together.
 
 use std::time::Duration;
 
-use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::sqlx::{self, PgConnection};
 use aftercommit::sql::{PgInbox, PgOutbox};
-use aftercommit::{Event, EventType, Router, Service, Subscription};
+use aftercommit::{Decision, EventType, Lease, LeaseRouter, Router, Service, Subscription, event_type};
 use serde::{Deserialize, Serialize};
 
 const TIMEOUT: Duration = Duration::from_mins(15);
@@ -20,60 +19,48 @@ const NEW: &str = "new";
 const AWAITING_PAYMENT: &str = "awaiting payment";
 const AWAITING_ORDER: &str = "awaiting order";
 const CONFIRMED: &str = "confirmed";
+const PAYING_OUT: &str = "paying out";
+const COMPLETED: &str = "completed";
 const EXPIRED: &str = "expired";
 
 #[derive(Deserialize)]
 struct OrderPlaced {
     order_id: i64,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders", type: "order.placed");
 
 #[derive(Deserialize)]
 struct PaymentReceived {
     order_id: i64,
     payment_id: String,
 }
-
-impl EventType for PaymentReceived {
-    const TOPIC: &str = "payments";
-    const TYPE: &str = "payment.received";
-}
+event_type!(PaymentReceived, topic: "payments", type: "payment.received");
 
 #[derive(Serialize, Deserialize)]
 struct TimedOut {
     order_id: i64,
 }
-
-impl EventType for TimedOut {
-    const TOPIC: &str = "checkouts";
-    const TYPE: &str = "checkout.timed_out";
-}
+event_type!(TimedOut, topic: "checkouts", type: "checkout.timed_out", aggregate: |event| event.order_id);
 
 #[derive(Serialize)]
 struct StateChanged {
     order_id: i64,
     state: &'static str,
 }
-
-impl EventType for StateChanged {
-    const TOPIC: &str = "checkouts";
-    const TYPE: &str = "checkout.state_changed";
-}
+event_type!(StateChanged, topic: "checkouts", type: "checkout.state_changed", aggregate: |event| event.order_id);
 
 #[derive(Serialize)]
 struct RefundRequested {
     order_id: i64,
     payment_id: String,
 }
+event_type!(RefundRequested, topic: "checkouts", type: "refund.requested", aggregate: |event| event.order_id);
 
-impl EventType for RefundRequested {
-    const TOPIC: &str = "checkouts";
-    const TYPE: &str = "refund.requested";
+#[derive(Serialize, Deserialize)]
+struct PayoutRequested {
+    order_id: i64,
 }
+event_type!(PayoutRequested, topic: "payouts", type: "payout.requested", aggregate: |event| event.order_id);
 
 /// One order's row, which is locked until the handler's transaction ends.
 struct Checkout<'a> {
@@ -94,8 +81,7 @@ impl<'a> Checkout<'a> {
         let (state, payment_id): (String, Option<String>) =
             sqlx::query_as(upsert).bind(order_id).bind(NEW).fetch_one(&mut *db).await?;
         if state == NEW {
-            let timeout = Event::of(&TimedOut { order_id })?.with_aggregate_id(order_id)?;
-            outbox.schedule_after(db, &timeout, TIMEOUT).await?;
+            outbox.schedule_after(db, TimedOut { order_id }, TIMEOUT).await?;
         }
         Ok(Self { db, outbox, order_id, state, payment_id })
     }
@@ -103,15 +89,15 @@ impl<'a> Checkout<'a> {
     async fn enter(&mut self, state: &'static str) -> anyhow::Result<()> {
         let update = sqlx::query("UPDATE checkouts SET state = $2, payment_id = $3 WHERE order_id = $1");
         update.bind(self.order_id).bind(state).bind(&self.payment_id).execute(&mut *self.db).await?;
-        self.append(Event::of(&StateChanged { order_id: self.order_id, state })?).await
+        self.outbox.append(self.db, StateChanged { order_id: self.order_id, state }).await?;
+        if state == CONFIRMED {
+            self.outbox.append(self.db, PayoutRequested { order_id: self.order_id }).await?;
+        }
+        Ok(())
     }
 
     async fn refund(&mut self, payment_id: String) -> anyhow::Result<()> {
-        self.append(Event::of(&RefundRequested { order_id: self.order_id, payment_id })?).await
-    }
-
-    async fn append(&mut self, event: Event) -> anyhow::Result<()> {
-        Ok(self.outbox.append(self.db, &event.with_aggregate_id(self.order_id)?).await?)
+        Ok(self.outbox.append(self.db, RefundRequested { order_id: self.order_id, payment_id }).await?)
     }
 }
 
@@ -138,14 +124,38 @@ async fn pay(db: &mut PgConnection, payment: &PaymentReceived, outbox: &PgOutbox
 
 async fn expire(db: &mut PgConnection, timeout: &TimedOut, outbox: &PgOutbox) -> anyhow::Result<()> {
     let mut checkout = Checkout::lock(db, outbox, timeout.order_id).await?;
-    // The timeout also arrives for an order that has long been confirmed.
-    if matches!(checkout.state.as_str(), CONFIRMED | EXPIRED) {
+    // A payout that has started may succeed, even if its call has failed so far.
+    if matches!(checkout.state.as_str(), PAYING_OUT | COMPLETED | EXPIRED) {
         return Ok(());
     }
     if let Some(payment_id) = checkout.payment_id.take() {
         checkout.refund(payment_id).await?;
     }
     checkout.enter(EXPIRED).await
+}
+
+/// Commits before the call, so either this finds the order expired, or the timeout finds the payout started.
+async fn start_payout(
+    db: &mut PgConnection,
+    payout: &PayoutRequested,
+    outbox: &PgOutbox,
+) -> anyhow::Result<Decision> {
+    let mut checkout = Checkout::lock(db, outbox, payout.order_id).await?;
+    if checkout.state != CONFIRMED {
+        return Ok(Decision::Skip);
+    }
+    checkout.enter(PAYING_OUT).await?;
+    Ok(Decision::Call)
+}
+
+/// Stands in for the call to a payment provider.
+async fn pay_out(payout: &PayoutRequested, lease: &Lease) -> anyhow::Result<()> {
+    println!("paying out order {} with the idempotency key {}", payout.order_id, lease.idempotency_key());
+    Ok(())
+}
+
+async fn complete(db: &mut PgConnection, payout: &PayoutRequested, outbox: &PgOutbox) -> anyhow::Result<()> {
+    Checkout::lock(db, outbox, payout.order_id).await?.enter(COMPLETED).await
 }
 
 #[tokio::main]
@@ -161,5 +171,7 @@ async fn main() -> anyhow::Result<()> {
         service =
             service.consumer(Subscription::topic("checkout", topic)?, router.with_state(store.outbox()));
     }
-    Ok(service.relay().run().await?)
+    let payouts = Subscription::topic("payouts", PayoutRequested::TOPIC)?;
+    let router = LeaseRouter::new().event_with_commit(pay_out, complete).before(start_payout);
+    Ok(service.consumer(payouts, router.with_state(store.outbox())).relay().run().await?)
 }

@@ -1,14 +1,11 @@
-//! Creates exactly one parcel for each order. The producer sets the key: `with_aggregate_id(order_id)`.
-use aftercommit::{EventType, Router, Service, Subscription, sql::PgInbox, sql::sqlx};
+//! Creates exactly one parcel for each order.
+use aftercommit::{EventType, Router, Service, Subscription, event_type, sql::PgInbox, sql::sqlx};
 
 #[derive(serde::Deserialize)]
 struct OrderPlaced {
     order_id: String,
 }
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders", type: "order.placed", aggregate: |order| order.order_id);
 
 async fn ship(db: &mut sqlx::PgConnection, order: &OrderPlaced) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(&order.order_id).execute(db).await?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, EventType, Lease, LeaseRouter, RetryPolicy, Service, Subscription};
+use aftercommit::{EventType, Lease, LeaseRouter, RetryPolicy, Service, Subscription, event_type};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -25,14 +25,9 @@ struct Args {
 struct OrderPlaced {
     order_id: String,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders", type: "order.placed");
 
 struct Charge {
-    order_id: String,
     id: String,
 }
 
@@ -43,17 +38,17 @@ struct Provider {
 }
 
 /// Runs outside any transaction, and again after a failure or crash. The idempotency key makes that harmless.
-async fn charge(order: OrderPlaced, lease: Lease, provider: &Provider) -> anyhow::Result<Charge> {
+async fn charge(order: &OrderPlaced, lease: &Lease, provider: &Provider) -> anyhow::Result<Charge> {
     let request = provider.http.post(&provider.url).header("Idempotency-Key", lease.idempotency_key());
     let body = order.order_id.clone();
     let id = tokio::task::spawn_blocking(move || request.send(body)?.body_mut().read_to_string()).await??;
-    Ok(Charge { order_id: order.order_id, id })
+    Ok(Charge { id })
 }
 
 /// Commits once, together with the inbox record.
-async fn record(db: &mut sqlx::SqliteConnection, charge: &Charge) -> anyhow::Result<()> {
+async fn record(db: &mut sqlx::SqliteConnection, order: &OrderPlaced, charge: &Charge) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO payments VALUES ($1, $2)")
-        .bind(&charge.order_id)
+        .bind(&order.order_id)
         .bind(&charge.id)
         .execute(db)
         .await?;
@@ -76,6 +71,5 @@ async fn main() -> anyhow::Result<()> {
     // While the provider is unavailable, the service's circuit breaker keeps the orders from using up these retries.
     let retry = RetryPolicy::new([Duration::from_millis(200), Duration::from_secs(2)])?;
     let orders = Subscription::topic("payment-service", OrderPlaced::TOPIC)?.with_retry(retry);
-    let consumer = |store| Consumer::leased(store, router);
-    Ok(Service::new(store, args.broker).consumer_with(orders, consumer).run().await?)
+    Ok(Service::new(store, args.broker).consumer(orders, router).run().await?)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{EventType, Failure, Router, Service, Subscription};
+use aftercommit::{EventType, Failure, Router, Service, Subscription, event_type};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -21,33 +21,20 @@ struct Args {
 struct OrderPlaced {
     order_id: String,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders.changes";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders.changes", type: "order.placed");
 
 /// Version 2 of `order.placed` renamed the field.
 #[derive(Deserialize)]
 struct OrderPlacedV2 {
     order: String,
 }
-
-impl EventType for OrderPlacedV2 {
-    const TOPIC: &str = "orders.changes";
-    const TYPE: &str = "order.placed";
-    const VERSION: u32 = 2;
-}
+event_type!(OrderPlacedV2, topic: "orders.changes", type: "order.placed", version: 2);
 
 #[derive(Deserialize)]
 struct OrderCancelled {
     order_id: String,
 }
-
-impl EventType for OrderCancelled {
-    const TOPIC: &str = "orders.changes";
-    const TYPE: &str = "order.cancelled";
-}
+event_type!(OrderCancelled, topic: "orders.changes", type: "order.cancelled");
 
 async fn create_v1(db: &mut sqlx::SqliteConnection, event: &OrderPlaced) -> anyhow::Result<()> {
     create(db, &event.order_id).await

@@ -3,10 +3,9 @@
 
 use std::path::PathBuf;
 
-use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox};
-use aftercommit::{Event, EventType, Router, Service, Subscription};
+use aftercommit::{Event, EventType, Router, Service, Subscription, event_type};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -41,33 +40,21 @@ const TABLES: &str = "
 struct OrderPlaced {
     order_id: i64,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "shop.orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "shop.orders", type: "order.placed", aggregate: |it| format!("order-{}", it.order_id));
 
 #[derive(Serialize, Deserialize)]
 struct OrderCancelled {
     order_id: i64,
 }
-
-impl EventType for OrderCancelled {
-    // Events keep their order only within one topic.
-    const TOPIC: &str = OrderPlaced::TOPIC;
-    const TYPE: &str = "order.cancelled";
-}
+// Events keep their order only within one topic.
+event_type!(OrderCancelled, topic: OrderPlaced::TOPIC, type: "order.cancelled", aggregate: |it| format!("order-{}", it.order_id));
 
 #[derive(Serialize, Deserialize)]
 struct ReservationChanged {
     order_id: i64,
     status: String,
 }
-
-impl EventType for ReservationChanged {
-    const TOPIC: &str = "shop.reservations";
-    const TYPE: &str = "reservation.changed";
-}
+event_type!(ReservationChanged, topic: "shop.reservations", type: "reservation.changed", aggregate: |it| format!("order-{}", it.order_id));
 
 #[derive(Clone)]
 struct Shop {
@@ -82,7 +69,7 @@ impl Shop {
         if sqlx::query(sql).bind(id).execute(&mut *tx).await?.rows_affected() == 0 {
             return Ok(StatusCode::CONFLICT);
         }
-        self.store.outbox().append(&mut tx, &event.with_aggregate_id(format!("order-{id}"))?).await?;
+        self.store.outbox().append(&mut tx, event).await?;
         tx.commit().await?;
         self.store.outbox().wake_relays();
         Ok(StatusCode::ACCEPTED)
@@ -152,8 +139,7 @@ async fn set_reservation(
 ) -> anyhow::Result<()> {
     let upsert = "INSERT INTO reservations VALUES ($1, $2) ON CONFLICT (order_id) DO UPDATE SET status = $2";
     sqlx::query(upsert).bind(order_id).bind(status).execute(&mut *db).await?;
-    let reply = Event::of(&ReservationChanged { order_id, status: status.to_owned() })?;
-    Ok(outbox.append(db, &reply.with_aggregate_id(format!("reservation-{order_id}"))?).await?)
+    Ok(outbox.append(db, ReservationChanged { order_id, status: status.to_owned() }).await?)
 }
 
 async fn record_status(db: &mut SqliteConnection, reply: &ReservationChanged) -> anyhow::Result<()> {

@@ -1,29 +1,20 @@
 //! Places orders, creates one parcel for each, and announces it.
 
-use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::sqlx::{self, SqliteConnection};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox};
-use aftercommit::{Event, EventType, Router, Service, Subscription};
+use aftercommit::{EventType, Router, Service, Subscription, event_type};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct OrderPlaced {
     order_id: i64,
 }
-
-impl EventType for OrderPlaced {
-    const TOPIC: &str = "orders";
-    const TYPE: &str = "order.placed";
-}
+event_type!(OrderPlaced, topic: "orders", type: "order.placed", aggregate: |it| format!("order-{}", it.order_id));
 
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct ParcelShipped {
     order_id: i64,
 }
-
-impl EventType for ParcelShipped {
-    const TOPIC: &str = "parcels";
-    const TYPE: &str = "parcel.shipped";
-}
+event_type!(ParcelShipped, topic: "parcels", type: "parcel.shipped", aggregate: |it| format!("order-{}", it.order_id));
 
 async fn open_database(path: &std::path::Path) -> anyhow::Result<SqliteInbox> {
     let store = SqliteInbox::open(path, Default::default()).await?;
@@ -37,8 +28,7 @@ async fn open_database(path: &std::path::Path) -> anyhow::Result<SqliteInbox> {
 async fn place_order(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
     let mut tx = store.begin().await?;
     sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
-    let placed = Event::of(&OrderPlaced { order_id })?.with_aggregate_id(format!("order-{order_id}"))?;
-    store.outbox().append(&mut tx, &[placed]).await?;
+    store.outbox().append(&mut tx, OrderPlaced { order_id }).await?;
     tx.commit().await?;
     println!("order {order_id} is placed");
     Ok(())
@@ -46,8 +36,7 @@ async fn place_order(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
 
 async fn ship(db: &mut SqliteConnection, order: &OrderPlaced, outbox: &SqliteOutbox) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(order.order_id).execute(&mut *db).await?;
-    let shipped = Event::of(&ParcelShipped { order_id: order.order_id })?;
-    outbox.append(db, &shipped.with_aggregate_id(format!("order-{}", order.order_id))?).await?;
+    outbox.append(db, ParcelShipped { order_id: order.order_id }).await?;
     Ok(())
 }
 
@@ -78,6 +67,7 @@ async fn main() -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use aftercommit::Event;
     use aftercommit::testing::{Outcome, TestService};
 
     use super::*;

@@ -5,7 +5,6 @@ mod broker;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use aftercommit::outbox::OutboxStore as _;
 use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::SqliteConnection;
 use aftercommit::{

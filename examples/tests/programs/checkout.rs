@@ -55,10 +55,9 @@ impl Checkouts {
         assert_eq!(self.with_history(orders, history), orders.len(), "{history}");
     }
 
-    fn stop(self) {
-        for instance in self.instances {
-            instance.stop("TERM");
-        }
+    /// Returns the output of both instances.
+    fn stop(self) -> Vec<String> {
+        self.instances.map(|instance| instance.stop("TERM")).concat()
     }
 }
 
@@ -103,17 +102,17 @@ fn every_order_of_the_three_messages_ends_in_the_documented_state() {
     checkouts.run(&[time_out()]);
     assert_eq!(checkouts.database.count("outbox_events WHERE event_type = 'checkout.timed_out'"), 5);
     checkouts.run(&[pay(&paid_late), place(&placed_late)]);
-    checkouts.expect(&in_time, "awaiting payment, confirmed");
-    checkouts.expect(&paid_first, "awaiting order, confirmed");
+    checkouts.expect(&in_time, "awaiting payment, confirmed, paying out, completed");
+    checkouts.expect(&paid_first, "awaiting order, confirmed, paying out, completed");
     checkouts.expect(&paid_late, "awaiting payment, expired, refund");
     checkouts.expect(&placed_late, "awaiting order, refund, expired");
-    checkouts.expect(&paid_twice, "awaiting order, refund, confirmed");
+    checkouts.expect(&paid_twice, "awaiting order, refund, confirmed, paying out, completed");
     assert_eq!(checkouts.database.count("outbox_scheduled"), 0);
 
     let guide = include_str!("../../../docs/guides/processes.md");
     let statements = guide.split("```sql\n").nth(1).unwrap().split_once("```").unwrap().0;
     checkouts.run(&[statements.to_owned()]);
-    assert_eq!(checkouts.database.count("checkouts WHERE order_id = 7 AND state = 'confirmed'"), 1);
+    assert_eq!(checkouts.database.count("checkouts WHERE order_id = 7 AND state = 'completed'"), 1);
     checkouts.stop();
 }
 
@@ -122,17 +121,41 @@ fn concurrent_messages_of_an_order_give_it_one_outcome() {
     let checkouts = Checkouts::start();
     let paid_at_once = 0..50;
     let paid_at_the_timeout = 50..100;
-    let ending_in = |orders: &Range<u32>, histories: [&str; 2]| -> usize {
+    let ending_in = |orders: &Range<u32>, histories: &[&str]| -> usize {
         histories.iter().map(|history| checkouts.with_history(orders, history)).sum()
     };
 
     checkouts.run(&[place(&paid_at_once), pay(&paid_at_once), place(&paid_at_the_timeout)]);
     assert_eq!(checkouts.database.count("outbox_scheduled"), 100);
     checkouts.run(&[time_out(), pay(&paid_at_the_timeout)]);
-    assert_eq!(ending_in(&paid_at_once, ["awaiting payment, confirmed", "awaiting order, confirmed"]), 50);
+    let completed = "awaiting payment, confirmed, paying out, completed";
     assert_eq!(
-        ending_in(&paid_at_the_timeout, ["awaiting payment, confirmed", "awaiting payment, expired, refund"]),
+        ending_in(&paid_at_once, &[completed, "awaiting order, confirmed, paying out, completed"]),
         50
     );
+    let histories =
+        [completed, "awaiting payment, confirmed, refund, expired", "awaiting payment, expired, refund"];
+    assert_eq!(ending_in(&paid_at_the_timeout, &histories), 50);
     checkouts.stop();
+}
+
+#[test]
+fn order_is_either_refunded_or_paid_out() {
+    let checkouts = Checkouts::start();
+    let after_an_outage = 0..10;
+    let at_the_timeout = 10..100;
+    let confirmed = "INSERT INTO checkouts SELECT n, 'confirmed', 'p-' || n FROM generate_series(0, 99) n";
+    let time_out = |orders| events("checkouts", "checkout.timed_out", orders);
+    let pay_out = |orders| events("payouts", "payout.requested", orders);
+
+    checkouts.run(&[confirmed.to_owned(), time_out(&after_an_outage)]);
+    checkouts.run(&[pay_out(&after_an_outage), pay_out(&at_the_timeout), time_out(&at_the_timeout)]);
+
+    checkouts.expect(&after_an_outage, "refund, expired");
+    let completed = checkouts.with_history(&at_the_timeout, "paying out, completed");
+    assert_eq!(completed + checkouts.with_history(&at_the_timeout, "refund, expired"), 90);
+    assert_eq!(
+        checkouts.stop().iter().filter(|line| line.starts_with("paying out order")).count(),
+        completed
+    );
 }
