@@ -153,8 +153,8 @@ async fn invalid_events_are_refused<S: ProducerStore>(database: &Database<S>) {
     schedule(store, &["scheduled"], later).await;
     for (invalid, time, reason) in [
         (event("a").with_sequence(1).unwrap(), later, "without a sequence"),
-        (event("appended"), later, "already has this id"),
-        (event("scheduled"), later, "scheduling events"),
+        (event("appended"), later, "already has the id appended"),
+        (event("scheduled"), later, "already has the id scheduled"),
         (event("a"), later + HOUR * 24 * 366 * 8000, "out of range"),
     ] {
         let error = outbox.schedule(&mut *store.transaction().await, &[invalid], time).await.unwrap_err();
