@@ -45,7 +45,7 @@ fn outage_leaves_all_or_the_latest_for_three_instances(database: Option<String>)
     instance.stop();
     assert_eq!(job.count("outbox_events"), 0, "the first start has missed nothing");
 
-    set_next(&job, latest - Duration::days(249));
+    set_next(&job, latest - Duration::days(109));
     job.run("status").expect_prints(1, &["the recurring event tick is overdue"]);
     let instances = start_together(&job);
     job.until_rows("runs", 1);
@@ -53,14 +53,14 @@ fn outage_leaves_all_or_the_latest_for_three_instances(database: Option<String>)
     assert_eq!(runs(&job), [latest]);
     assert_eq!(job.count("outbox_events"), 1);
 
-    // As after a restore: the latest one has the same id again.
+    // As after a restore, the latest one has the same id again. One transaction appends only 100.
     job.rows("DELETE FROM outbox_relays");
     job.configure(&config(&daily, "missed = 'all'"));
-    set_next(&job, latest - Duration::days(249));
+    set_next(&job, latest - Duration::days(109));
     let _instances = start_together(&job);
-    job.until_rows("runs", 250);
-    assert_eq!(runs(&job), Vec::from_iter((0..250).rev().map(|days| latest - Duration::days(days))));
-    assert_eq!(job.count("outbox_events"), 250);
+    job.until_rows("runs", 110);
+    assert_eq!(runs(&job), Vec::from_iter((0..110).rev().map(|days| latest - Duration::days(days))));
+    assert_eq!(job.count("outbox_events"), 110);
     let status = job.run("status --json").json();
     assert_eq!(status.at("/recurring/0/state"), "active");
     assert_eq!(*status.at("/recurring/0/lastRun"), latest.format(&Rfc3339).unwrap());
