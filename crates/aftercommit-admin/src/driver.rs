@@ -10,7 +10,7 @@ pub use crate::rebuild::{RebuildError, RebuildProgress};
 pub use crate::recording::Recording;
 pub use crate::retire::{RetireError, RetiredSource, Retirement};
 pub use crate::source_records::SourceRecords;
-pub use crate::status::recurring::RecurringReport;
+pub use crate::status::recurring::{RecurringReport, RecurringState};
 pub use crate::trace::Trace;
 
 /// The database's startup checks and its status as findings, without a start.

@@ -49,9 +49,6 @@ impl Erasure {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EraseError {
-    /// The key has unhandled messages, so nothing was deleted.
-    #[error("unhandled messages would be lost")]
-    Unhandled,
     /// It was asked to stop.
     #[error("it was stopped before its end")]
     Stopped,
@@ -96,16 +93,13 @@ impl Eraser<'_> {
         self.visit(true, &Recording::disabled(stop.clone())).await
     }
 
-    /// Deletes what a [plan](Self::plan) has found, unless that includes unhandled messages, and completes the recording.
+    /// Deletes the published events of a [plan](Self::plan) and the error texts, and completes the recording.
     pub async fn erase_handled(
         &self,
         mut plan: Erasure,
         recording: Recording,
     ) -> Result<Erasure, EraseError> {
         let erase = async {
-            if plan.unhandled() > 0 {
-                return Err(EraseError::Unhandled);
-            }
             self.delete_events(&plan.published, &recording).await?;
             plan.error_texts = retry_conflicts(|| self.admin.control.erase_errors(false)).await?;
             Ok(plan)

@@ -1,8 +1,6 @@
 //! The `erase` command.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use aftercommit::Broker;
 use aftercommit::admin::driver::{EraseError, Eraser, Erasure};
@@ -19,8 +17,6 @@ use crate::inbox::error::failed;
 use crate::interrupt::unless_stopped;
 use crate::table::{counted, print_table};
 use crate::{audit, exit, output};
-
-const PROGRESS_SECONDS: u64 = 2;
 
 const CONFIRM: &str =
     "let them be handled, or discard them, and run the command again; with --force, they are lost";
@@ -86,14 +82,8 @@ async fn erase(
     broker: Option<&dyn Broker>,
     stop: &CancellationToken,
 ) -> Result<Erasure, CommandError> {
-    let began = Instant::now();
-    let printed_period = AtomicU64::new(0);
-    let progress = |events: u64| {
-        let period = began.elapsed().as_secs() / PROGRESS_SECONDS;
-        if printed_period.swap(period, Ordering::Relaxed) < period {
-            output::err(format!("searched {} of the outbox", counted(events, "event")));
-        }
-    };
+    let printer = output::Progress::new();
+    let progress = |events| printer.report(|| format!("searched {} of the outbox", counted(events, "event")));
     let eraser = Eraser { admin, broker, key: &args.key, progress: &progress };
     if args.force && !args.dry_run {
         let recording = audit::record(admin, &Operation::ForcedErase(&args.key), false, stop).await?;

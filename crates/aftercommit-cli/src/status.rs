@@ -113,6 +113,11 @@ fn to_text(it: &Finding) -> String {
     format!("{}: {}{}", it.severity().as_str(), inert(&it.what), String::from_iter(lines))
 }
 
+fn unreadable(rows: &str, reason: &str) -> CommandError {
+    let advice = "fix the cause named above, then run the command again";
+    CommandError::failed(format!("failed to read the {rows}: {reason}"), advice)
+}
+
 async fn acknowledge(
     admin: &Admin,
     consumer: &str,
@@ -124,10 +129,7 @@ async fn acknowledge(
             .await?;
     let reports =
         unless_stopped(stop, "the database", async { admin.reports().await.map_err(failed) }).await?;
-    let advice = "fix the cause named above, then run the command again";
-    let mut losses = reports
-        .losses
-        .map_err(|it| CommandError::failed(format!("failed to read the losses: {}", it.reason), advice))?;
+    let mut losses = reports.losses.map_err(|table| unreadable("losses", &table.reason))?;
     losses.retain(|it| it.consumer == consumer);
     if losses.extract_if(.., |it| it.loss.kind() == LossKind::Difference).count() > 0 {
         output::err("a mirror's difference stays until `aftercommit mirror verify` finds none");

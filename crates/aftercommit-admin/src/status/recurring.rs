@@ -9,6 +9,29 @@ use crate::text::Age as _;
 
 const OVERDUE_AFTER: Duration = Duration::from_mins(1);
 
+/// Whether a recurring event occurs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecurringState {
+    /// Its next time has passed.
+    Overdue,
+    /// No running relay declares it.
+    Undeclared,
+    /// A running relay declares it, and it is on time.
+    Active,
+}
+
+impl RecurringState {
+    /// Returns its name in `status`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Overdue => "overdue",
+            Self::Undeclared => "undeclared",
+            Self::Active => "active",
+        }
+    }
+}
+
 /// A recurring event, and the running relays' view of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -42,13 +65,13 @@ impl RecurringReport {
         reports.recurring.iter().flatten().map(report).collect()
     }
 
-    /// `overdue`, `undeclared` or `active`.
+    /// Returns its most urgent state.
     #[must_use]
-    pub const fn state(&self) -> &'static str {
+    pub const fn state(&self) -> RecurringState {
         match self {
-            Self { overdue: Some(_), .. } => "overdue",
-            Self { is_declared: false, .. } => "undeclared",
-            _ => "active",
+            Self { overdue: Some(_), .. } => RecurringState::Overdue,
+            Self { is_declared: false, .. } => RecurringState::Undeclared,
+            _ => RecurringState::Active,
         }
     }
 

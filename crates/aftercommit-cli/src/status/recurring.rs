@@ -15,7 +15,7 @@ use crate::{audit, exit, output};
 pub(super) fn to_json(report: &RecurringReport) -> Value {
     let record = &report.record;
     json!({
-        "name": record.name, "state": report.state(), "definition": record.definition,
+        "name": record.name, "state": report.state().name(), "definition": record.definition,
         "lastRun": to_the_second(record.last_at), "nextRun": to_the_second(Some(record.next_at)),
     })
 }
@@ -28,7 +28,7 @@ pub(super) fn print(all: &[RecurringReport]) {
         let record = &report.record;
         [
             printable(&record.name),
-            report.state().to_owned(),
+            report.state().name().to_owned(),
             or_dash(to_the_second(record.last_at)),
             or_dash(to_the_second(Some(record.next_at))),
             printable(&record.definition),
@@ -47,11 +47,7 @@ pub(super) async fn forget(
     let reports =
         unless_stopped(stop, "the database", async { admin.reports().await.map_err(failed) }).await?;
     if let Some(table) = reports.recurring.as_ref().err().or(reports.relays.as_ref().err()) {
-        let advice = "fix the cause named above, then run the command again";
-        return Err(CommandError::failed(
-            format!("failed to read the recurring events: {}", table.reason),
-            advice,
-        ));
+        return Err(super::unreadable("recurring events", &table.reason));
     }
     let all = RecurringReport::all(&reports);
     let Some(report) = all.iter().find(|it| it.record.name == name) else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_admin::driver::{ConsumerReport, RecurringReport};
+use aftercommit_admin::driver::{ConsumerReport, RecurringReport, RecurringState};
 use aftercommit_admin::status::{Finding, Kind, Severity, Status};
 use aftercommit_core::driver::facts::ConditionKind;
 use aftercommit_inbox::dead_letters::State;
@@ -153,10 +153,10 @@ fn relay_state(relay: &KnownRelay) -> Badge {
 }
 
 const fn recurring_state(recurring: &RecurringReport) -> Badge {
-    match recurring {
-        RecurringReport { overdue: Some(_), .. } => Tone::Warning.badge("Overdue"),
-        RecurringReport { is_declared: false, .. } => Tone::Neutral.badge("Undeclared"),
-        _ => Tone::Good.badge("Active"),
+    match recurring.state() {
+        RecurringState::Overdue => Tone::Warning.badge("Overdue"),
+        RecurringState::Undeclared => Tone::Neutral.badge("Undeclared"),
+        RecurringState::Active => Tone::Good.badge("Active"),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Functions that write the result of a lease handler's call.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
@@ -43,9 +44,18 @@ trait Arguments<E, O>: 'static {
     type First: Sync + 'static;
     /// The second argument's type.
     type Second: Sync + 'static;
+    /// The event, or `()` if neither argument is the event.
+    type Decoded: Send + Sync;
+
+    /// Decodes what the arguments need.
+    fn decode(message: &Message) -> Result<Self::Decoded, Failure>;
 
     /// Returns the arguments.
-    fn select<'a>(event: &'a E, output: &'a O, message: &'a Message) -> (&'a Self::First, &'a Self::Second);
+    fn select<'a>(
+        decoded: &'a Self::Decoded,
+        output: &'a O,
+        message: &'a Message,
+    ) -> (&'a Self::First, &'a Self::Second);
 }
 
 #[derive(Debug)]
@@ -54,8 +64,13 @@ pub struct OutputFirst;
 impl<E, O: Sync + 'static> Arguments<E, O> for OutputFirst {
     type First = O;
     type Second = Message;
+    type Decoded = ();
 
-    fn select<'a>(_: &'a E, output: &'a O, message: &'a Message) -> (&'a O, &'a Message) {
+    fn decode(_: &Message) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn select<'a>((): &'a (), output: &'a O, message: &'a Message) -> (&'a O, &'a Message) {
         (output, message)
     }
 }
@@ -63,11 +78,16 @@ impl<E, O: Sync + 'static> Arguments<E, O> for OutputFirst {
 #[derive(Debug)]
 pub struct EventFirst;
 
-impl<E: Sync + 'static, O: Sync + 'static> Arguments<E, O> for EventFirst {
+impl<E: DeserializeOwned + Send + Sync + 'static, O: Sync + 'static> Arguments<E, O> for EventFirst {
     type First = E;
     type Second = O;
+    type Decoded = Arc<E>;
 
-    fn select<'a>(event: &'a E, output: &'a O, _: &'a Message) -> (&'a E, &'a O) {
+    fn decode(message: &Message) -> Result<Arc<E>, Failure> {
+        decode_with(&json::<E>, message)
+    }
+
+    fn select<'a>(event: &'a Arc<E>, output: &'a O, _: &'a Message) -> (&'a E, &'a O) {
         (event, output)
     }
 }
@@ -135,8 +155,8 @@ where
         output: &O,
         message: &Message,
     ) -> Result<Handled, Failure> {
-        let event = decode_with(&json::<E>, message)?;
-        let (first, second) = A::select(&event, output, message);
+        let decoded = A::decode(message)?;
+        let (first, second) = A::select(&decoded, output, message);
         self.function.invoke(db, first, second, &self.state).await
     }
 }
