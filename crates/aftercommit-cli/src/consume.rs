@@ -27,7 +27,7 @@ use crate::args::{ConsumeArgs, StoreArgs};
 use crate::config::process::{check_compatible, shared};
 use crate::config::{Config, broker_url, database_url, missing_url, previous_broker_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
-use crate::interrupt::stoppable;
+use crate::interrupt::{stoppable, stoppable_child};
 use crate::{exit, output, startup};
 
 const ON_INTERRUPT: &str = "finishing the messages in flight";
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CommandError> {
     let brokers = broker_urls(args, &configs(&files))?;
     let target = Target::of(args, &configs(&files))?;
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
-    stoppable(ON_INTERRUPT, async |stop| {
+    stoppable_child(args.service.parent, ON_INTERRUPT, async |stop| {
         let program = startup::begin(&args.service, !args.check, stop).await?;
         let purpose = if args.check { Purpose::Check } else { Purpose::Service };
         let Some(database) = target.open(&program, purpose).await? else { return Ok(exit::OK) };

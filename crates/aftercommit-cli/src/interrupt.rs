@@ -14,6 +14,11 @@ const DEBOUNCE: Duration = Duration::from_secs(1);
 /// How long an operation may block before the user is told what it waits for.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
+const PARENT_POLL: Duration = Duration::from_millis(100);
+
+/// Enough to release the sources, so that a restarted application need not wait for their leases.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(crate) const CLEANING_UP: &str = "stopping child processes and cleaning up";
 
 /// Takes over SIGINT, SIGQUIT, SIGTERM and SIGHUP, and returns a closure that waits for the next of them. On the first,
@@ -69,6 +74,31 @@ pub(crate) async fn stoppable(
         done = operation(&stop) => done,
         () = twice => Err(CommandError::Interrupted),
     }
+}
+
+/// As [`stoppable`]. If `parent` exits, it also cancels the token, and then drops the operation after [`ORPHAN_TIMEOUT`].
+pub(crate) async fn stoppable_child(
+    parent: Option<u32>,
+    action: &'static str,
+    operation: impl AsyncFnOnce(&CancellationToken) -> Result<u8, CommandError>,
+) -> Result<u8, CommandError> {
+    let Some(parent) = parent else { return stoppable(action, operation).await };
+    stoppable(action, async |stop| {
+        let orphaned = async {
+            // No notification of this is both portable and free of unsafe code.
+            while std::os::unix::process::parent_id() == parent {
+                tokio::time::sleep(PARENT_POLL).await;
+            }
+            output::warn(format!("the parent process {parent} has exited: {action}"));
+            stop.cancel();
+            tokio::time::sleep(ORPHAN_TIMEOUT).await;
+        };
+        tokio::select! {
+            done = operation(stop) => done,
+            () = orphaned => Err(CommandError::Interrupted),
+        }
+    })
+    .await
 }
 
 /// Runs a cancel-safe operation until `stop` is cancelled. If it is slow, prints that it is waiting for `target`.

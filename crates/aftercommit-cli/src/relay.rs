@@ -18,7 +18,7 @@ use aftercommit_diagnostics::shell_quote;
 use crate::args::{RelayArgs, RelaySettings, StoreArgs};
 use crate::config::{Config, broker_url, missing_url, previous_broker_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
-use crate::interrupt::stoppable;
+use crate::interrupt::stoppable_child;
 use crate::{exit, output, shell, startup};
 
 const ON_INTERRUPT: &str = "finishing the events in flight";
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CommandError> {
     let lanes = settings.iter().rev().find_map(|settings| settings.lanes);
     let store_args = args.store.with_config(config).for_relay(lanes);
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
-    stoppable(ON_INTERRUPT, async |stop| {
+    stoppable_child(args.service.parent, ON_INTERRUPT, async |stop| {
         let program = startup::begin(&args.service, true, stop).await?;
         let open = async || {
             let previous_broker = connect_previous(previous_url.as_deref()).await?;

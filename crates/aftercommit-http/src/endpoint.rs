@@ -49,7 +49,7 @@ pub struct Endpoint {
     /// Changes with every setting, because a batch has one set of them. `None` if it is [external](Self::external).
     callee: Option<CalleeId>,
     decoder: Option<Arc<Decoder>>,
-    has_batched_samples: bool,
+    has_batch_format: bool,
 }
 
 impl Endpoint {
@@ -83,7 +83,7 @@ impl Endpoint {
             client: Client::new(url.scheme() == "https", DEFAULT_TIMEOUT)?,
             callee: Some(CalleeId::unique()),
             decoder: None,
-            has_batched_samples: false,
+            has_batch_format: false,
         };
         credentials
             .iter()
@@ -156,11 +156,18 @@ impl Endpoint {
         Self { decoder: Some(Arc::new(decode)), ..self }.changed()
     }
 
-    /// Whether [`preview`](Self::preview) and [`post`](Self::post) use a batch of one, as a consumer that sends batches would.
+    /// Whether a single message is sent as a batch of one, also by [`preview`](Self::preview) and [`post`](Self::post).
     #[doc(hidden)]
     #[must_use]
-    pub fn batch_samples(self, is_enabled: bool) -> Self {
-        Self { has_batched_samples: is_enabled, ..self }
+    pub fn batch_format(self, is_enabled: bool) -> Self {
+        Self { has_batch_format: is_enabled, ..self }
+    }
+
+    /// Whether it is [`external`](Self::external).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_external(&self) -> bool {
+        self.callee.is_none()
     }
 
     fn changed(self) -> Self {
@@ -186,7 +193,7 @@ impl Endpoint {
             let text = value.to_str().ok().filter(|_| !value.is_sensitive());
             (name.to_string(), text.unwrap_or("***").to_owned())
         };
-        let request = self.sample_request(Event::new(message, consumer, id));
+        let request = self.request_for(Event::new(message, consumer, id));
         request.iter().flat_map(Request::headers).map(show).collect()
     }
 
@@ -198,7 +205,7 @@ impl Endpoint {
     /// # Cancel safety
     /// A dropped request may still take effect.
     pub async fn post(&self, message: &Message, consumer: &ConsumerName, id: &str) -> Result<(), Failure> {
-        self.send(self.sample_request(Event::new(message, consumer, id))?).await
+        self.send(self.request_for(Event::new(message, consumer, id))?).await
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<(), Failure> {
@@ -218,15 +225,11 @@ impl Endpoint {
     }
 
     fn target(&self) -> Target<'_> {
-        Target { name: &self.name, secrets: &self.secrets, is_external: self.callee.is_none() }
+        Target { name: &self.name, secrets: &self.secrets, is_external: self.is_external() }
     }
 
-    fn sample_request(&self, event: Event<'_>) -> Result<Request<Bytes>, Failure> {
-        if self.has_batched_samples && self.callee.is_some() {
-            self.batch_request([event])
-        } else {
-            Ok(self.single_request(event))
-        }
+    fn request_for(&self, event: Event<'_>) -> Result<Request<Bytes>, Failure> {
+        if self.has_batch_format { self.batch_request([event]) } else { Ok(self.single_request(event)) }
     }
 
     fn single_request(&self, event: Event<'_>) -> Request<Bytes> {
@@ -298,7 +301,7 @@ impl<S: InboxStore> LeaseHandler<S> for Endpoint {
     }
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
-        self.send(self.single_request(Event::of(lease))).await
+        self.send(self.request_for(Event::of(lease))?).await
     }
 
     async fn handle_batch(&self, leases: &[Lease]) -> Result<(), Failure> {

@@ -52,6 +52,8 @@ pub struct Mapping<S> {
     pub key: Vec<Source>,
     /// Each version of an event type has at most one.
     pub routes: Vec<Route<S>>,
+    /// The only event types that the route for [`ANY_TYPE`] takes. `None` if it takes all.
+    pub other_types: Option<Vec<String>>,
     /// It precedes every other step.
     pub decoder: Decoder,
     /// Derived from the other fields on first use.
@@ -145,7 +147,9 @@ impl<S: Clone + Send + Sync + 'static> Mapping<S> {
     pub fn route(&self, event_type: Option<&str>) -> Result<usize, String> {
         let find =
             |name: &str| self.routes.iter().position(|route| route.event_types.iter().any(|it| it == name));
-        event_type.and_then(find).or_else(|| find(ANY_TYPE)).ok_or_else(|| match (event_type, &self.event_type) {
+        let is_listed = |types: &Vec<String>| types.iter().any(|it| Some(it.as_str()) == event_type);
+        let other = || find(ANY_TYPE).filter(|_| self.other_types.as_ref().is_none_or(is_listed));
+        event_type.and_then(find).or_else(other).ok_or_else(|| match (event_type, &self.event_type) {
             (Some(name), _) => format!("the config file has no table [on.{:?}]", readable(name, MAX_QUOTED)),
             (None, Some(source)) => format!(
                 "the message has no event type: {source} is missing or null; in the config file, add [on.\"*\"]"

@@ -18,6 +18,9 @@ pub(crate) struct ServiceArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     #[arg(num_args = 0..=1, default_missing_value = "36500d")]
     pub(crate) wait: Option<Duration>,
+    /// Exit as soon as this process is no longer the parent, so that an application which is killed leaves nothing running
+    #[arg(long, value_name = "PID", help_heading = HEADING)]
+    pub(crate) parent: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]

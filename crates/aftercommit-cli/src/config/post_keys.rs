@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_diagnostics::command::CommandError;
 
 use super::posting::{Posting, Target};
+use super::root::Root;
 use super::table::{Entry, flag};
 use crate::args::parse_duration;
 
@@ -17,22 +18,24 @@ pub(super) type Keys<'a> = super::table::Keys<'a, { ENDPOINT_KEYS.len() }>;
 const LEASES: std::ops::RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(24);
 
 /// Returns `None` if no route posts. `routes` are the tables under `on`, whose keys have been checked.
-pub(super) fn posting(
-    routes: &[Entry<'_>],
-    common: &Keys<'_>,
-    verify: Option<Entry<'_>>,
-    lease: Option<Entry<'_>>,
-) -> Result<Option<Posting>, CommandError> {
+pub(super) fn posting(routes: &[Entry<'_>], root: &Root<'_>) -> Result<Option<Posting>, CommandError> {
+    let common = &ENDPOINT_KEYS.map(|key| root.get(key));
+    let [verify, lease, batch_format] = ["verify", "lease", "batch_format"].map(|key| root.get(key));
     let targets = routes.iter().map(|route| target(route, common)).collect::<Result<Vec<_>, _>>()?;
     if targets.iter().all(Option::is_none) {
-        return refuse_stray(common.iter().chain([&verify, &lease])).map(|()| None);
+        return refuse_stray(common.iter().chain([&verify, &lease, &batch_format])).map(|()| None);
     }
     let parse_lease = |text| match parse_duration(text) {
         Ok(lease) if !LEASES.contains(&lease) => Err("expected 100ms to 24h".to_owned()),
         parsed => parsed,
     };
     let lease = lease.map(|entry| entry.parse(parse_lease)).transpose()?;
-    Ok(Some(Posting { verifies: flag(verify, true)?, lease, targets }))
+    Ok(Some(Posting {
+        verifies: flag(verify, true)?,
+        lease,
+        has_batch_format: flag(batch_format, false)?,
+        targets,
+    }))
 }
 
 pub(super) fn refuse_stray<'a, 'b: 'a>(
@@ -135,6 +138,7 @@ mod tests {
             ("", "[on.a]\npost = '${AFTERCOMMIT_UNSET}'", "AFTERCOMMIT_UNSET is not set"),
             ("", &format!("{sql}\ntimeout = '1s'"), "on.b.timeout: only `post"),
             ("verify = false", sql, "verify: only `post"),
+            ("batch_format = true", sql, "batch_format: only `post"),
             ("secret = 'hunter2'", POST, "c.toml:3: secret: the signing secret is not valid"),
             ("secret = []", POST, "expected at least one secret"),
             ("timeout = '1h'", POST, "c.toml:3: timeout: the request timeout is not valid"),

@@ -19,6 +19,8 @@ pub(super) type Template = (SecretUrl, Location);
 pub(crate) struct Posting {
     pub(crate) verifies: bool,
     pub(crate) lease: Option<Duration>,
+    /// Whether a single message is sent as a batch of one.
+    pub(crate) has_batch_format: bool,
     /// By route. `None` for one that skips its messages.
     pub(super) targets: Vec<Option<Target>>,
 }

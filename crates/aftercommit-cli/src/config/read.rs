@@ -12,12 +12,12 @@ use aftercommit_statements::{Location, Mapping, Route};
 use super::handler_id::handler_id;
 use super::mirror::refuse_unused;
 use super::order::with_order;
-use super::post_keys::{ENDPOINT_KEYS, posting};
+use super::post_keys::posting;
 use super::posting::DEFAULT_LANES;
 use super::recurring::{Context, recurring};
 use super::relay::relay;
 use super::root::Root;
-use super::routes::routes;
+use super::routes::{other_types, routes};
 use super::sources::{Item, items, mirrors, refuse_repeats};
 use super::table::{Entry, File, line_ends};
 use super::topics::Topic;
@@ -38,7 +38,7 @@ const DEFAULT_MIRROR_BATCH: usize = 500;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) const FILE_KEYS: [&str; 46] = [
+pub(super) const FILE_KEYS: [&str; 48] = [
     "consumer",
     "broker",
     "previous_broker",
@@ -84,11 +84,14 @@ pub(super) const FILE_KEYS: [&str; 46] = [
     "secret",
     "headers",
     "external",
+    "batch_format",
+    "other_types",
     "on",
 ];
 
 /// The keys that only routes use.
-const ROUTE_KEYS: [&str; 7] = ["on", "id", "former_id", "type", "tombstone", "key", "ordered_keyless"];
+const ROUTE_KEYS: [&str; 8] =
+    ["on", "other_types", "id", "former_id", "type", "tombstone", "key", "ordered_keyless"];
 
 pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CommandError> {
     let line_ends = line_ends(text);
@@ -103,8 +106,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     }
     let tables = root.read("on", super::routes::tables)?.unwrap_or_default();
     let routes = routes(&tables, syntax(database_option, root.get("database").as_ref()))?;
-    let endpoint_keys = ENDPOINT_KEYS.map(|key| root.get(key));
-    let posting = posting(&tables, &endpoint_keys, root.get("verify"), root.get("lease"))?;
+    let posting = posting(&tables, &root)?;
     let mode = Mode {
         has_routes,
         has_mirrors: items.iter().any(|item| item.mirror.is_some()),
@@ -298,6 +300,7 @@ fn mapping(root: &Root<'_>, routes: Vec<Route>, mode: Mode) -> Result<Mapping, C
         event_type: root.read("type", |entry| source_except(entry, &[Part::Id, Part::Type], ""))?,
         tombstone: root.read("tombstone", |entry| entry.text().map(str::to_owned))?,
         key: key.collect::<Result<_, _>>()?,
+        other_types: root.read("other_types", |entry| other_types(entry, &routes))?,
         routes,
         decoder: Decoder::new(max_size.unwrap_or(DEFAULT_MAX_DECOMPRESSED_SIZE)),
         used: std::sync::OnceLock::new(),

@@ -68,6 +68,17 @@ pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Ve
     Ok(routes)
 }
 
+/// The event types to which the table for all others is limited.
+pub(super) fn other_types(entry: &Entry<'_>, routes: &[Route]) -> Result<Vec<String>, CommandError> {
+    let has_table = routes.iter().flat_map(|route| &route.event_types).any(|name| name == ANY_TYPE);
+    if !has_table {
+        return Err(entry
+            .at
+            .error("it limits the table [on.\"*\"], which is missing; add that, or remove this key"));
+    }
+    entry.items().iter().map(|item| item.parse(event_type)).collect()
+}
+
 fn event_type(name: &str) -> Result<String, &'static str> {
     if name != ANY_TYPE && name.contains('*') {
         return Err("event types are not patterns; write a table for each, or [on.\"*\"] for all others");

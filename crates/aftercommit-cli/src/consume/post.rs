@@ -43,9 +43,12 @@ impl Posts {
         let reads_body = mapping.decodes(&Part::Body);
         let with_decoder = |endpoint: &Endpoint| {
             let decoder = mapping.decoder.clone();
-            endpoint.clone().batch_samples(self.max_batch > 1).decode_with(move |body, is_declared_opaque| {
-                if is_declared_opaque && !reads_body { None } else { decoded_json(&decoder, body) }
-            })
+            let sends_batches = self.max_batch > 1 && !endpoint.is_external();
+            endpoint.clone().batch_format(sends_batches || self.posting.has_batch_format).decode_with(
+                move |body, is_declared_opaque| {
+                    if is_declared_opaque && !reads_body { None } else { decoded_json(&decoder, body) }
+                },
+            )
         };
         let distinct = self.endpoints.distinct.iter().map(with_decoder).collect();
         Endpoints { distinct, of_routes: self.endpoints.of_routes.clone() }

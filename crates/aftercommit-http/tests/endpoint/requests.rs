@@ -143,7 +143,7 @@ async fn headers_set_the_content_type_unless_the_broker_has_one() {
 
 async fn sent_in_a_batch(message: &Message) -> Value {
     let server = Server::start(|_| status(204, "", "")).await;
-    post(&Endpoint::new(&server.url()).unwrap().batch_samples(true), message, "a:1").await.unwrap();
+    post(&Endpoint::new(&server.url()).unwrap().batch_format(true), message, "a:1").await.unwrap();
     let request = server.requests().pop().unwrap();
     assert_eq!(request.header("content-type"), Some("application/cloudevents-batch+json"));
     assert!(!request.header("webhook-id").unwrap().contains([':', '.']));
@@ -192,7 +192,7 @@ async fn declared_compression_is_left_to_the_server_only_outside_a_batch() {
     message.native.append("content_encoding", "gzip");
     post(&endpoint, &message, "1").await.unwrap();
     assert_eq!(&server.requests().pop().unwrap().body[..], b"compressed");
-    post(&endpoint.batch_samples(true), &message, "1").await.unwrap();
+    post(&endpoint.batch_format(true), &message, "1").await.unwrap();
     let [event]: [Value; 1] = serde_json::from_slice(&server.requests().pop().unwrap().body).unwrap();
     assert_eq!((&event["data"], event.get("contentencoding")), (&json!([1]), None));
 }

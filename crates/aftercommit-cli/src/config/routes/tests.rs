@@ -28,6 +28,16 @@ fn table_takes_the_first_version_unless_it_names_or_reads_others() {
 }
 
 #[test]
+fn other_types_limits_the_table_for_all_others() {
+    let limited =
+        mapping("other_types = ['noted']\n[on.paid]\nsql = 'SELECT 1'\n[on.'*']\nsql = []").unwrap();
+    let routes = [Some("paid"), Some("noted"), Some("new"), None].map(|name| limited.route(name).ok());
+    assert_eq!(routes, [Some(0), Some(1), None, None]);
+    assert!(!limited.names(Some("noted")));
+    assert!(mapping("other_types = ['noted']\n[on.paid]\nsql = []").unwrap_err().contains("is missing"));
+}
+
+#[test]
 fn unknown_version_names_the_line_to_add() {
     let message = Message::new("{}").with_id("a").with_type("paid").with_schema_version(2);
     let error = mapping("[on.'*']\nsql = 'SELECT 1'").unwrap().read(&message).route.unwrap_err();
