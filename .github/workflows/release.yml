@@ -78,6 +78,72 @@ jobs:
           path: target/distrib/*.tar.gz*
           if-no-files-found: error
 
+  # The container's C library is the oldest that the packages support.
+  linux-packages:
+    needs: version
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    container: rust:1.100-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - run: apt-get update && apt-get install -y --no-install-recommends protobuf-compiler python3-venv
+      - run: xtask/release/packages linux-x64 linux-arm64 darwin-arm64
+      - uses: actions/upload-artifact@v5
+        with:
+          name: release-packages-${{ runner.os }}-${{ runner.arch }}
+          path: target/packages
+          if-no-files-found: error
+
+  macos-packages:
+    needs: version
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - run: brew install openssl@3 pkgconf protobuf && rustup default 1.100
+      - run: xtask/release/packages linux-x64 linux-arm64 darwin-arm64
+      - uses: actions/upload-artifact@v5
+        with:
+          name: release-packages-${{ runner.os }}-${{ runner.arch }}
+          path: target/packages
+          if-no-files-found: error
+
+  installed-packages:
+    needs: [linux-packages, macos-packages]
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: packages
+          create-args: python=3.15 postgresql=18
+      - uses: actions/download-artifact@v6
+        with:
+          name: release-packages-${{ runner.os }}-${{ runner.arch }}
+          path: packages
+      - name: Run both examples from the built files
+        shell: bash -el {0}
+        run: |
+          initdb --username postgres "$RUNNER_TEMP/database"
+          pg_ctl --pgdata "$RUNNER_TEMP/database" --log "$RUNNER_TEMP/database.log" start
+          DATABASE_URL=postgres://postgres@127.0.0.1/postgres xtask/release/check-packages packages
+
   image:
     needs: version
     strategy:
@@ -103,7 +169,7 @@ jobs:
 
   # After everything else, because a published version cannot be replaced.
   crates:
-    needs: [tests, linux-without-rust, macos, image]
+    needs: [tests, linux-without-rust, macos, installed-packages, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container: rust:1.100-bookworm
@@ -121,7 +187,7 @@ jobs:
 
   # A draft, which does not wait for the crates, so that a registry's refusal leaves the archives available.
   draft:
-    needs: [tests, linux-without-rust, macos, image]
+    needs: [tests, linux-without-rust, macos, installed-packages, image]
     if: github.event_name == 'push'
     runs-on: ubuntu-24.04
     timeout-minutes: 15

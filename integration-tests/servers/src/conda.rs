@@ -24,6 +24,9 @@ pub const TOOLS: Environment = Environment {
     packages: &["cargo-deny=0.19", "actionlint=1.7", "biome=2.4", "mdbook=0.5", "lychee=0.23"],
 };
 
+/// The version that the Python package needs, for a system that lacks it.
+pub const PYTHON: Environment = Environment { name: "conda-python", packages: &["python=3.15", "pip"] };
+
 /// Written last, to mark an installation as complete. An environment contains absolute paths, so it cannot be built
 /// under a temporary name and renamed.
 const MARKER: &str = "aftercommit-packages";

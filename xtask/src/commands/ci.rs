@@ -9,7 +9,7 @@ use super::failures::Failures;
 use super::setup::tool;
 use super::testing::Selection;
 use super::totals::Totals;
-use super::{book, direction, facade, lints, metadata, python_checks, setup, testing};
+use super::{book, direction, facade, lints, metadata, node_checks, python_checks, setup, testing};
 
 /// `cargo xtask ci [--full]`: setup, the static checks, quickest first, then `cargo xtask test`.
 ///
@@ -38,16 +38,9 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     }
     steps.deny();
     steps.conda_tool("actionlint", &[".github/workflows/ci.yml", ".github/workflows/release.yml"]);
-    steps.conda_tool(
-        "biome",
-        &[
-            "lint",
-            "--error-on-warnings",
-            "crates/aftercommit-console/assets",
-            "examples/node/app.js",
-            "examples/node/inbox.js",
-        ],
-    );
+    steps.conda_tool("biome", &["lint", "--error-on-warnings", "crates/aftercommit-console/assets"]);
+    steps.conda_tool("biome", node_checks::BIOME);
+    steps.step("tsc", node_checks::types);
     if book::has_tools() {
         steps.step("book", book::build);
     } else {

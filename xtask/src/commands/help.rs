@@ -45,6 +45,9 @@ cargo xtask COMMAND
   bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE] [--write FILE]
       compares a mirror with Debezium's JDBC sink; the first run downloads Kafka Connect
       example: cargo xtask bench mirror --rounds 7
+  bench packages [--messages N] [--rounds N] [--cells NAME,...] [--program FILE]
+      compares the Python and Node packages with hand-written handlers, singly and in batches
+      example: cargo xtask bench packages
   bench router [--events N] [--rounds N] [--program FILE] [--write FILE]
       compares a relay with Debezium's outbox event router; the first run downloads Kafka Connect
       example: cargo xtask bench router --rounds 7

@@ -12,6 +12,7 @@ mod help;
 mod lints;
 mod matrix;
 mod metadata;
+mod node_checks;
 mod python_checks;
 mod run;
 mod script_bench;
@@ -33,6 +34,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "ci" => ci::run(rest),
         "bench" => match rest.first().map(String::as_str) {
             Some("mirror") => script_bench::mirror(&rest[1..]),
+            Some("packages") => script_bench::packages(&rest[1..]),
             Some("router") => script_bench::router(&rest[1..]),
             Some("verify") => script_bench::verify(&rest[1..]),
             _ => run::bench(rest),

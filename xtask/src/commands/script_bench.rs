@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use test_servers::services::{connect, kafka, postgres};
-use test_servers::{Error, Result, python};
+use test_servers::{Error, Result, node, python};
 
 use super::cargo::{root, succeeds};
 use super::{run, servers};
@@ -50,6 +50,22 @@ pub(crate) fn verify(args: &[String]) -> Result<bool> {
     if !wants_help(args) {
         script.envs(servers::start_named(&["postgres".to_owned()])?).env("PSQL", postgres::psql()?);
     }
+    succeeds(&mut script)
+}
+
+/// `cargo xtask bench packages [--messages N] [--rounds N] [--cells NAME,...] [--program FILE]`
+pub(crate) fn packages(args: &[String]) -> Result<bool> {
+    let Some(mut script) = script("packages.py", args)? else { return Ok(false) };
+    if wants_help(args) {
+        return succeeds(&mut script);
+    }
+    let parent =
+        tempfile::tempdir().map_err(|error| Error::new(format!("failed to create a folder: {error}")))?;
+    script.envs(servers::start_named(&["postgres".to_owned()])?);
+    script.env("PACKAGE_PYTHON", python::for_package()?.get_program());
+    script
+        .env("PYTHON_PACKAGE", python::package_source())
+        .env("NODE_PACKAGE", node::build_package(parent.path())?);
     succeeds(&mut script)
 }
 

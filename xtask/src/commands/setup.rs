@@ -3,10 +3,9 @@ use std::process::{Command, Stdio};
 
 use test_servers::programs::on_path;
 use test_servers::services::Distribution;
-use test_servers::{Error, Result, conda, python, services};
+use test_servers::{Error, Result, conda, node, python, services};
 
 use super::cargo::{cargo, root, succeeds};
-use super::python_checks;
 
 const CARGO_DENY: &str = "0.20.2";
 
@@ -57,8 +56,10 @@ pub(crate) fn progress(text: &str) {
 
 /// Downloads what is not available as a package, and prints the server versions.
 pub(crate) fn fetch(full: bool) -> Result<()> {
-    progress("installing the Python clients that are missing");
+    progress("installing the Python and Node packages that are missing");
     python::with_clients()?;
+    python::for_package()?;
+    node::modules()?;
     services::in_parallel(services::ALL, |service| {
         service.finish_install(&|progress| println!("setup: {}: {progress}", service.name()))
     })?;
@@ -151,7 +152,6 @@ fn install_with_apt(needs: &[Need]) -> Result<()> {
 }
 
 pub(crate) fn install_tools() -> Result<()> {
-    python_checks::install()?;
     if conda::TOOLS.is_available() { conda::TOOLS.install(&progress) } else { install_cargo_deny() }
 }
 

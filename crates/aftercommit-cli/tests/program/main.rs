@@ -57,6 +57,8 @@ mod order;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod outages;
 mod outbox;
+#[cfg(feature = "full")]
+mod packages;
 mod pauses;
 #[cfg(feature = "pgqueue")]
 mod pgqueue;
@@ -66,6 +68,8 @@ mod pooler;
 mod post;
 #[cfg(feature = "kafka")]
 mod prometheus;
+#[cfg(feature = "full")]
+mod proxy;
 mod publish;
 mod publish_size;
 #[cfg(all(feature = "pulsar", feature = "rabbitmq", feature = "postgres"))]

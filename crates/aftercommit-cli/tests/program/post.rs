@@ -1,8 +1,8 @@
 //! `consume` with `post`.
 
 mod application;
-mod examples;
-mod packages;
+mod guide;
+mod standards;
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};

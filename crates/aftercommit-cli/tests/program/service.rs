@@ -56,6 +56,19 @@ impl Service {
         kill_process(Pid::from_child(&self.process.0), signal).unwrap();
     }
 
+    /// The processes that its main thread has started.
+    pub(crate) fn children(&self) -> Vec<Pid> {
+        let id = self.process.0.id();
+        let listed = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
+        listed.split_whitespace().map(|child| Pid::from_raw(child.parse().unwrap()).unwrap()).collect()
+    }
+
+    /// Waits for the process to exit by itself.
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        assert!(eventually(|| self.process.0.try_wait().unwrap().is_some()), "{}", self.log());
+        self.process.0.wait().unwrap().code()
+    }
+
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
     }

@@ -1,0 +1,4 @@
+from aftercommit.django.views import receive
+from django.urls import path
+
+urlpatterns = [path("aftercommit", receive)]

@@ -1,2 +1,0 @@
-CREATE TABLE reservations (id integer PRIMARY KEY, order_id text NOT NULL, sku text NOT NULL, qty integer NOT NULL);
-CREATE TABLE parcels (order_id text NOT NULL);
