@@ -54,7 +54,7 @@ const bare: Driver<pg.ClientBase> = {
 
 const effects = pgTable("effects", { id: bigint("order_id", { mode: "number" }), sku: text() });
 const inbox = pgSchema("aftercommit").table("inbox_messages", { consumer_name: text(), message_id: text().notNull() });
-const orm: Driver<Transaction> = {
+const orm: Driver<Transaction<typeof db>> = {
   database: drizzleDatabase(db),
   insert: (tx, orders) => tx.insert(effects).values(orders),
   transaction: (work) => db.transaction(work),

@@ -5,7 +5,7 @@ import { mkdtempDisposableSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { Bus } from "./bus.ts";
+import type { Bus } from "./bus.ts";
 import { configFiles, environment, writeConfigs } from "./config.ts";
 import { become, supervise } from "./program.ts";
 
@@ -46,9 +46,15 @@ if (option !== "--app") {
   }
   become(given, process.env);
 }
-const { bus } = file && command ? await import(pathToFileURL(file).href) : { bus: undefined };
-if (!command || !(bus instanceof Bus)) {
-  console.error(command ? `error: ${file} has no export \`bus\` that is a Bus; add one` : USAGE);
+if (!file || !command) {
+  console.error(USAGE);
+  process.exit(2);
+}
+const module = await import(pathToFileURL(file).href);
+const bus = module.bus ?? module.default?.bus;
+// Not `instanceof`, because a loader for CommonJS gives the application its own copy of the class.
+if (!(bus?.routes instanceof Map)) {
+  console.error(`error: ${file} has no export \`bus\` that is a Bus; add one`);
   process.exit(2);
 }
 process.exit(await run(bus, command, args));

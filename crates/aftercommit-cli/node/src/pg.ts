@@ -40,7 +40,7 @@ export interface Layer<Tx> {
 /** Creates the adapter for such a library. */
 export function pooled<Tx>(pool: pg.Pool, options: PgOptions, layer: Layer<Tx>): Database<Tx> {
   if (typeof pool?.totalCount !== "number") {
-    throw new TypeError("expected a Pool of node-postgres, because concurrent handlers cannot share a client");
+    throw new TypeError("a single client or another driver, such as Postgres.js, is not supported; use a Pool of `pg`");
   }
   // Without listeners, a lost connection would end the process. The next statement reports it.
   pool.on("error", ignore);

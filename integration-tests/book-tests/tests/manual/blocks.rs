@@ -22,7 +22,16 @@ mod released {
 fn every_block_has_a_known_language() {
     for page in pages() {
         for fence in page.text.lines().filter(|line| line.contains("```")).step_by(2) {
-            let known = ["```rust", "```toml", "```json", "```sql", "```python", "```typescript", "```console", "```text"];
+            let known = [
+                "```rust",
+                "```toml",
+                "```json",
+                "```sql",
+                "```python",
+                "```typescript",
+                "```console",
+                "```text",
+            ];
             assert!(known.contains(&fence), "{}: {fence:?} is not one of {known:?}", page.path);
         }
     }

@@ -32,7 +32,10 @@ pub(crate) fn released_pages() -> Vec<Page> {
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let is_installed = |path: &PathBuf| path.ends_with("node_modules") || path.ends_with(".venv");
-    paths.filter(|path| !is_installed(path)).flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+    paths
+        .filter(|path| !is_installed(path))
+        .flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] })
+        .collect()
 }
 
 impl Page {
