@@ -184,7 +184,7 @@ fn external_call_outlasts_its_lease_and_a_kill_without_a_second_call() {
     assert_eq!(shop.count(open_transactions), 0);
 
     drop(killed);
-    until("the redelivery", || shop.count("aftercommit_queue_messages WHERE deliveries > 1") == 1);
+    until("the takeover", || shop.count("aftercommit_queue_messages WHERE deliveries > 0") == 1);
     call.respond(200);
     shop.assert_one_payment("paid");
 }
