@@ -53,7 +53,7 @@ def measure(program: str, side: str, cell: str, messages: int) -> Run:
             "AFTERCOMMIT_DATABASE_URL": f"{url}?schema=aftercommit",
             "AFTERCOMMIT_BROKER_URL": f"{url}?schema=aftercommit",
             "AFTERCOMMIT_PROGRAM": program,
-            "AFTERCOMMIT_SECRET": "whsec_b25seSBmb3IgdGhlIGJlbmNobWFyaw==",
+            "AFTERCOMMIT_SECRET": "whsec_YSBzZWNyZXQgb25seSBmb3IgdGhlIGJlbmNobWFyaw==",
             "PYTHONPATH": os.environ["PYTHON_PACKAGE"],
         }
         database.execute("CREATE TABLE effects (id bigserial PRIMARY KEY, order_id bigint, sku text)")

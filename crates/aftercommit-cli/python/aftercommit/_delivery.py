@@ -2,7 +2,8 @@
 
 import logging
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from standardwebhooks import Webhook, WebhookVerificationError
@@ -35,6 +36,9 @@ class Request:
 
     async def handle(self) -> None:
         route = self._route
+        if route.form == "batch":
+            await self._handle_batch()
+            return
         messages = route.event_type.decode_request(self._body)
         if route.form == "external":
             for message in messages:
@@ -42,15 +46,17 @@ class Request:
             return
         self.is_claiming = True
         async with self._store.transaction() as db:
-            claimed = await self._claim(db, messages)
-            if route.form == "batch":
-                if claimed:
-                    await route.function([message.data for message in claimed], db=db)
-                return
-            for message in claimed:
+            for message in await self._claim(db, messages[0].consumer, messages, attrgetter("id")):
                 event = message.data.at if route.form == "recurring" else message.data
                 with Cause("transaction", message.consumer, message.id, message.correlation_id):
                     await route.function(event, db=db, message=message)
+
+    async def _handle_batch(self) -> None:
+        items = self._route.event_type.decode_batch(self._body)
+        self.is_claiming = True
+        async with self._store.transaction() as db:
+            if claimed := await self._claim(db, items[0]["inboxconsumer"], items, itemgetter("inboxid")):
+                await self._route.function([item["data"] for item in claimed], db=db)
 
     async def _call(self, message: Delivery[Any]) -> None:
         self.is_claiming = True
@@ -60,20 +66,22 @@ class Request:
         with Cause("lease", message.consumer, message.id, message.correlation_id):
             result = await self._route.function(message.data, message=message)
         async with self._store.transaction() as db:
-            if await self._claim(db, [message]) and self._route.commit:
+            if await self._claim(db, message.consumer, [message], attrgetter("id")) and self._route.commit:
                 with Cause("transaction", message.consumer, message.id, message.correlation_id):
                     await self._route.commit(message.data, result, db=db, message=message)
 
-    async def _claim(self, db: Any, messages: list[Delivery[Any]]) -> list[Delivery[Any]]:
-        ids = [message.id for message in messages]
-        claimed = await self._store.claim(db, messages[0].consumer, self._route.event_type.name, ids)
+    async def _claim[M](self, db: Any, consumer: str, messages: list[M], id_of: Callable[[M], str]) -> list[M]:
+        """Return the messages that are no duplicates, in their order."""
+        ids = [id_of(message) for message in messages]
+        new_ids = await self._store.claim(db, consumer, self._route.event_type.name, ids)
         self.is_claiming = False
-        # A copy within the batch is a duplicate too.
-        first_copies: dict[str, Delivery[Any]] = {}
-        for message in messages:
-            if message.id in claimed:
-                first_copies.setdefault(message.id, message)
-        return list(first_copies.values())
+        claimed = []
+        for message_id, message in zip(ids, messages, strict=True):
+            if message_id in new_ids:
+                # A copy within the batch is a duplicate too.
+                new_ids.remove(message_id)
+                claimed.append(message)
+        return claimed
 
 
 async def receive(bus: Declarations, secret: str, headers: Mapping[str, str], body: bytes) -> Response:

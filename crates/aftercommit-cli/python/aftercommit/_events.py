@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
+from typing import Any, TypedDict
 
 from pydantic import AwareDatetime, BaseModel, Field, Json, TypeAdapter, ValidationError
 
@@ -28,6 +28,14 @@ class Delivery[E](Message, frozen=True):
     data: E = Field(repr=False)
 
 
+class BatchItem[E](TypedDict):
+    """All that a batch handler needs of a message. It is much cheaper to create than a `Delivery`."""
+
+    inboxconsumer: str
+    inboxid: str
+    data: E
+
+
 class Occurrence(BaseModel):
     """The body of a recurring event."""
 
@@ -50,6 +58,10 @@ class EventType:
     def _request(self) -> TypeAdapter[list[Delivery[Any]]]:
         return TypeAdapter(list[Delivery[self.model]])  # type: ignore[name-defined]
 
+    @cached_property
+    def _batch(self) -> TypeAdapter[list[BatchItem[Any]]]:
+        return TypeAdapter(list[BatchItem[self.model]])  # type: ignore[name-defined]
+
     def encode(self, event: object) -> bytes:
         body = self.adapter.dump_json(event, by_alias=True, round_trip=True, warnings="error")
         # An event that its consumers would refuse or misread must fail while its transaction can still roll back.
@@ -70,8 +82,14 @@ class EventType:
         return str(key)
 
     def decode_request(self, body: bytes) -> list[Delivery[Any]]:
+        return self._decode(self._request, body)
+
+    def decode_batch(self, body: bytes) -> list[BatchItem[Any]]:
+        return self._decode(self._batch, body)
+
+    def _decode[R](self, adapter: TypeAdapter[R], body: bytes) -> R:
         try:
-            return self._request.validate_json(body)
+            return adapter.validate_json(body)
         except ValidationError as error:
             # Without the values, because the text is logged.
             issues = [".".join(map(str, issue["loc"][1:])) + ": " + issue["msg"] for issue in error.errors()]
