@@ -20,8 +20,7 @@ class Bus[T](Declarations):
     """The events and handlers of an application with a blocking driver, whose connection or session is `T`.
 
     `broker` is a URL. It defaults to `AFTERCOMMIT_BROKER_URL`, and else to the database itself. `schema` holds the
-    tables on PostgreSQL, and `url_keys` change the program's URL of it. `settings` are keys
-    for the config file of every consumer.
+    tables on PostgreSQL, and `url_keys` change the program's URL of it. `settings` are config keys of every consumer.
     """
 
     def __init__(

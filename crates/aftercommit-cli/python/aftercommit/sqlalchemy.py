@@ -20,8 +20,9 @@ from ._database import AsyncDatabase, Database, Parameters, Rows, postgres_url, 
 _LIBPQ_IDLE = 0
 _LIBPQ_IN_TRANSACTION = 2
 
-# A handler's commit() then only flushes, and nothing runs after its rollback().
-_JOIN: dict[str, Any] = {"join_transaction_mode": "rollback_only"}
+# A handler's commit() then only flushes, and nothing runs after its rollback(). The `binds` of a sessionmaker would
+# write through a second connection, outside the transaction.
+_JOIN: dict[str, Any] = {"join_transaction_mode": "rollback_only", "binds": None}
 
 _statement = cache(text)
 

@@ -1,5 +1,6 @@
 """Mistakes that would lose or repeat work are refused."""
 
+import os
 import ssl
 from functools import wraps
 from typing import Annotated
@@ -7,12 +8,14 @@ from typing import Annotated
 import pytest
 from aftercommit import AsyncBus, Bus
 from aftercommit._config import config_files, environment
+from aftercommit._database import complete
 from aftercommit.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
 from aftercommit.testing import Harness
 from pydantic import AfterValidator, SecretStr, create_model
 from shop import Requested
-from sqlalchemy import create_engine
+from sqlalchemy import Column, Integer, MetaData, Table, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.orm import sessionmaker
 
 
 @pytest.fixture
@@ -92,3 +95,20 @@ def test_url_keeps_its_password_and_tls(monkeypatch, scheme, query, arguments):
     expected = "host=db.example&dbname=shop&user=app&password=a%26b%20c&port=6&sslmode=verify-full&pgbouncer=true"
     keys = variables["AFTERCOMMIT_DATABASE_URL"].removeprefix("postgres://?").split("&")
     assert sorted(keys) == sorted([*expected.split("&"), "schema=aftercommit"])
+
+
+def test_binds_of_a_sessionmaker_do_not_leave_the_transaction():
+    engine = create_engine(os.environ["DATABASE_URL"].replace("postgres:", "postgresql:"))
+    bound = Table("bound", MetaData(), Column("number", Integer))
+    bound.create(engine)
+    bus = Bus(SQLAlchemy(engine, sessionmaker(binds={bound: engine})))
+    bus.migrate()
+
+    def work(db):
+        db.execute(bound.insert().values(number=1))
+        db.commit()
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        bus.once("test", "1", work)
+    assert complete(bus.store.run("SELECT number FROM bound")) == []
