@@ -101,7 +101,7 @@ def test_binds_of_a_sessionmaker_do_not_leave_the_transaction():
     engine = create_engine(os.environ["DATABASE_URL"].replace("postgres:", "postgresql:"))
     bound = Table("bound", MetaData(), Column("number", Integer))
     bound.create(engine)
-    bus = Bus(SQLAlchemy(engine, sessionmaker(binds={bound: engine})))
+    bus = Bus(SQLAlchemy(engine, sessionmaker(binds={bound: create_engine(engine.url)})))
     bus.migrate()
 
     def work(db):
