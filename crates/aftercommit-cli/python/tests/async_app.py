@@ -12,21 +12,25 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 engine = create_async_engine(os.environ["DATABASE_URL"].replace("postgres:", "postgresql+asyncpg:"))
 bus = AsyncBus(AsyncSQLAlchemy(engine), schema="async_app")
+refused = {}
 
 
 @bus.event("ticks", "tick.counted", key=None)
 class Counted(BaseModel):
     zone: str
+    second: int
 
 
 @bus.cron("clock", "* * * * * *", zone="Asia/Tokyo")
 async def tick(at, db):
-    await bus.append(Counted(zone=at.strftime("%z")), db)
+    await bus.append(Counted(zone=at.strftime("%z"), second=int(at.timestamp())), db)
 
 
 @bus.handler("strict")
 async def refuse(events: list[Counted], db):
-    raise Refused("no ticks wanted")
+    # A series of refusals would count as an outage, and leave no dead letter.
+    if refused.setdefault("first", events[0]) in events:
+        raise Refused("this tick is not wanted")
 
 
 @cache

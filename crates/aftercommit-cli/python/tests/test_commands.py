@@ -27,7 +27,7 @@ def test_asynchronous_worker_finishes_its_calls_before_it_exits():
         try:
             assert worker.stdout.readline() == "called +0900 api\n"
             deadline = time.monotonic() + 120
-            while "no ticks wanted" not in output([*APP, "dlq", "list", "--consumer", "strict", "--json"], cwd=HERE):
+            while "is not wanted" not in output([*APP, "dlq", "list", "--consumer", "strict", "--json"], cwd=HERE):
                 assert time.monotonic() < deadline
             worker.terminate()
             assert any("interrupted" in line for line in worker.stderr)
